@@ -37,7 +37,7 @@ import torch
 from benchmarks.result_tables import table
 from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.chain.transaction import AggregateBody
-from bflnode.consensus.rounds.screening import verdicts_of
+from bflnode.consensus.rounds.screening.verdicts import verdicts_of
 from bflnode.fl.data.samples import LabelledData, Shard, as_float
 from bflnode.fl.methods.method import ClientUpdate
 from bflnode.fl.models.networks import load_classifier

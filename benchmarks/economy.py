@@ -35,14 +35,8 @@ from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.terms import LOSS_BYTES, SHAPLEY_TERMS, terms_in_force
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.contribution import (
-    Coalition,
-    approximate_shapley_values,
-    coalitions,
-    packed,
-    size_allowances,
-)
-from bflnode.consensus.economy.payment import in_proportion
+from bflnode.consensus.economy.shapley import Coalition, approximate_shapley_values, coalitions, packed, size_allowances
+from bflnode.consensus.economy.shapley_pay import in_proportion
 from bflnode.fl.aggregate.coalitions import Coalitions, coalition_loss
 from bflnode.fl.aggregate.robust import RobustRule
 from bflnode.fl.data.partition import Spread, dirichlet, hold_out, shards_of

@@ -22,7 +22,7 @@ from benchmarks.scorecard.grouped_cases import _reduced
 from benchmarks.scorecard.nodes import model_inputs
 from bflnode.consensus.chain.task import Exclusion, SettledRound
 from bflnode.consensus.chain.terms import Terms
-from bflnode.consensus.economy.contribution import Coalition, approximate_shapley_values, coalitions, gains, packed
+from bflnode.consensus.economy.shapley import Coalition, approximate_shapley_values, coalitions, gains, packed
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.data.manifest import Preprocessing
 from bflnode.fl.data.samples import LabelledData, Shard, concatenated

@@ -33,8 +33,8 @@ from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.chain.transaction import Transfer, sign_transaction
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.ledger import execute, genesis_state
-from bflnode.consensus.store.tables import SETTLED
-from bflnode.consensus.store.workspace import BlockContext, EventKind
+from bflnode.consensus.state.tables import SETTLED
+from bflnode.consensus.state.workspace import BlockContext, EventKind
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import client_at
 from bflnode.node.state.journal import Journal

@@ -36,17 +36,17 @@ from .codec.frozen import replace
 from .codec.keys import admission_payload, verify
 from .codec.rejection import Premature, Reason, Rejection
 from .codec.types import AccountId, Signature
-from .economy import valuation
+from .economy import shapley_phases
 from .governance.decisions import accept_offered_vote, bond_offered_stake, decide
 from .governance.upgrade import upgrade
 from .rounds import registration
+from .rounds.failover import dismiss
 from .rounds.phases import apply
 from .rounds.publication import accept, cancel, check_publish, cost, publish
-from .rounds.replacement import dismiss
 from .rounds.sums import abstain
-from .store.membership import STAKE_OFFERS, add_to_pool, admission_obstacle, is_removed
-from .store.tables import ACCOUNTS, Account, Tokens, current_edition
-from .store.workspace import Workspace
+from .state.membership import STAKE_OFFERS, add_to_pool, admission_obstacle, is_removed
+from .state.tables import ACCOUNTS, Account, Tokens, current_edition
+from .state.workspace import Workspace
 from .validators.staking import bond, check_bond, check_tombstone, check_unbond, check_unjail, tombstone, unbond, unjail
 
 
@@ -167,7 +167,7 @@ def _change_published_task(work: Workspace, transaction: Transaction, body: Cont
         case TaskAccept():
             accept(work, transaction.sender, body)
         case TaskUnseal() | TaskValue() | TaskJudge():
-            valuation.apply(work, transaction, body)
+            shapley_phases.apply(work, transaction, body)
         case _:
             assert_never(body)
 

@@ -11,7 +11,7 @@ import plyvel
 
 from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, Block, Header
 
-from ._scan import scan_prefix, scan_range
+from .scan import scan_prefix, scan_range
 
 HEADER, BLOCK, COMMIT, BY_ID, BY_TRANSACTION, BALANCE = b"h", b"b", b"c", b"i", b"t", b"a"
 """The tables that grow with every block; `chain_store` describes them."""

@@ -4,6 +4,7 @@ Only errors live here. A peer's fault is `bflnode.consensus.codec.rejection.Reje
 """
 
 import errno
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -94,3 +95,16 @@ def from_os_error(path: Path, doing: str, error: OSError) -> StorageError:
     """
     remedy = _REMEDIES.get(error.errno or 0, "Check the disk and the path, then start again")
     return StorageError(path, f"{doing} failed: {error.strerror or error}", remedy)
+
+
+UNLIMITED_BYTES = 2**62
+"""Stands for the free space of a disk without a size limit."""
+
+
+def free_bytes(path: Path) -> int:
+    """The bytes that this user may still write; raises `OSError`.
+
+    A disk without a size limit, such as ramfs, reports no blocks at all, and has `UNLIMITED_BYTES`.
+    """
+    usage = shutil.disk_usage(path)
+    return usage.free if usage.free or usage.total else UNLIMITED_BYTES

@@ -9,8 +9,8 @@ from typing import Any, Self
 
 from bflnode.consensus.chain.block import BlockCommit, Header
 
-from ._scan import scan_prefix
 from .leveldb import leveldb_errors
+from .scan import scan_prefix
 
 STATE = b"s"
 """Prefix of the state's keys in the database."""

@@ -6,7 +6,7 @@
 
 A record appears when its file is there, and goes before it does. Snapshots can be made again, so nothing here is
 precious: what can't be read counts as not there, and goes when something is deleted. One process at a time opens a
-store (the holder of the home's lock), its threads may share it. Formats are `bflnode.consensus.store.snapshot`'s.
+store (the holder of the home's lock), its threads may share it. Formats are `bflnode.consensus.state.snapshot`'s.
 """
 
 import os
@@ -21,7 +21,7 @@ from threading import Lock
 from bflnode.consensus.chain.block import BlockCommit, Header
 from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.store.snapshot import (
+from bflnode.consensus.state.snapshot import (
     MAX_ENTRIES,
     MAX_PARTS,
     PIECE_BYTES,

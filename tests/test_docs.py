@@ -13,7 +13,7 @@ import pytest
 
 from bflnode.consensus.chain.genesis import default_parameters
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.consensus.economy.rewards import bfln_payout
+from bflnode.consensus.economy.cluster_pay import bfln_payout
 from bflnode.fl.loaders.datasets import KINDS
 from bflnode.fl.models.architectures import architecture
 from bflnode.node.cli import bflnode

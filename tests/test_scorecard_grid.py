@@ -14,7 +14,7 @@ from benchmarks.scorecard.grid import measure, report, sites
 from benchmarks.scorecard.grid.cells import CELLS, Cell, Drawn, Event
 from benchmarks.scorecard.grid.ledger import CellRun
 from benchmarks.scorecard.grid.measure import CURRENT, ONE_CLUSTER, RULES
-from bflnode.consensus.store.tables import PARTICIPANTS
+from bflnode.consensus.state.tables import PARTICIPANTS
 
 CENTRE = "fashion-3-2-centre/none"
 EDITION_9 = {"edition": 9, "task": {}}

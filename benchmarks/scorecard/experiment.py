@@ -12,7 +12,7 @@ from torch import nn
 from benchmarks.default_method import ROUNDS, Schedule, ScoredRun
 from bflnode.consensus.chain.screen_records import NO_REPORT
 from bflnode.consensus.chain.terms import Terms
-from bflnode.consensus.rounds.label_check import label_report
+from bflnode.consensus.rounds.screening.label_check import label_report
 from bflnode.fl.data.manifest import Preprocessing
 from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.encoders import resolve_encoder

@@ -1,6 +1,6 @@
 """The records of model selection: a task's metric, the sites' reports, and their pooled value.
 
-The rules are in `consensus.rounds.selection`.
+The rules are in `consensus.rounds.model_selection`.
 """
 
 from dataclasses import dataclass

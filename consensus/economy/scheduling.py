@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from bflnode.consensus.chain.task import LearningRound, Task, TaskStatus
 from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.archive import ARCHIVING, Archiving
-from bflnode.consensus.store.tables import TASKS, all_tasks
-from bflnode.consensus.store.task_tables import (
+from bflnode.consensus.state.archive import ARCHIVING, Archiving
+from bflnode.consensus.state.tables import TASKS, all_tasks
+from bflnode.consensus.state.task_tables import (
     CLUSTER_HISTORIES,
     MAX_REMEMBERED_TASKS,
     OPEN_TASKS,
@@ -23,8 +23,8 @@ from bflnode.consensus.store.task_tables import (
     OpenTasks,
     Requester,
 )
-from bflnode.consensus.store.tree import StateReader, StateView
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.tree import StateReader, StateView
+from bflnode.consensus.state.workspace import Workspace
 
 ENDED = frozenset({TaskStatus.DONE, TaskStatus.CANCELLED})
 """What becomes of every task."""

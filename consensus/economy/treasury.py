@@ -3,9 +3,9 @@
 from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.consensus.store.membership import add_to_pool
-from bflnode.consensus.store.tables import ACCOUNTS, current_rules
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.membership import add_to_pool
+from bflnode.consensus.state.tables import ACCOUNTS, current_rules
+from bflnode.consensus.state.workspace import Workspace
 
 
 def treasury_account(genesis_beacon: Hash) -> AccountId:

@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 
 from bflnode.consensus.chain.transaction import Action, ActionKind, Decide
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.membership import DECISIONS, AppliedDecision, governance, is_removed
-from bflnode.consensus.store.tables import ACCOUNTS
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import DECISIONS, AppliedDecision, governance, is_removed
+from bflnode.consensus.state.tables import ACCOUNTS
+from bflnode.consensus.state.tree import StateReader
 
 _FOR_NEWCOMERS = (ActionKind.GRANT, ActionKind.GIVE_VOTE, ActionKind.OFFER_STAKE, ActionKind.OFFER_VOTE)
 

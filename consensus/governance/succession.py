@@ -10,13 +10,13 @@ from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.chain.transaction import TaskLeave
 from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.consensus.economy import valuation
+from bflnode.consensus.economy import shapley_phases
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.consensus.rounds.cluster_choice import rename_replaced_keys
+from bflnode.consensus.rounds.clustering.cluster_count import rename_replaced_keys
+from bflnode.consensus.rounds.failover import dismiss
 from bflnode.consensus.rounds.registration import end_task, leave
-from bflnode.consensus.rounds.replacement import dismiss
 from bflnode.consensus.rounds.settlement import void
-from bflnode.consensus.store.membership import (
+from bflnode.consensus.state.membership import (
     GOVERNANCE,
     PREDECESSORS,
     REMOVED,
@@ -27,7 +27,7 @@ from bflnode.consensus.store.membership import (
     named_sites,
     voting_members,
 )
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.tables import (
     ACCOUNTS,
     NO_STAKE,
     PARTICIPANTS,
@@ -35,8 +35,8 @@ from bflnode.consensus.store.tables import (
     participant_key,
     stake_of,
 )
-from bflnode.consensus.store.task_tables import REPUTATIONS, REQUESTERS, book_key
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.task_tables import REPUTATIONS, REQUESTERS, book_key
+from bflnode.consensus.state.workspace import Workspace
 from bflnode.consensus.validators.staking import refresh_validators, set_stake
 
 
@@ -56,7 +56,7 @@ def remove_account(work: Workspace, account: AccountId, heir: AccountId | None) 
             _expel_from_task(work, task, account)
         else:
             _inherit_task(work, task, account, heir)
-        valuation.renew_committee(work, task.id, account)
+        shapley_phases.renew_committee(work, task.id, account)
     dismiss(work, account, "removed")
 
 
@@ -66,7 +66,7 @@ def retire_validator(work: Workspace, account: AccountId) -> None:
         work.put_round(_renew_committee(work, current, account))
     for task in open_tasks(work.view):
         is_named = task.terms is not None and account in task.terms.centres  # a named centre need not validate
-        valuation.renew_committee(work, task.id, account, stays_centre=is_named)
+        shapley_phases.renew_committee(work, task.id, account, stays_centre=is_named)
     dismiss(work, account, "retired")
 
 

@@ -18,8 +18,8 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import ChainId
 from bflnode.consensus.economy.repetition import repeat_task
 from bflnode.consensus.economy.scheduling import index_tasks, open_tasks
-from bflnode.consensus.store.tables import EDITION, Edition, current_edition
-from bflnode.consensus.store.workspace import EventKind, Workspace
+from bflnode.consensus.state.tables import EDITION, Edition, current_edition
+from bflnode.consensus.state.workspace import EventKind, Workspace
 
 from .succession import stop_task
 from .votes import tally, upgrade_votes

@@ -11,9 +11,9 @@ from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.transaction import Action, ActionKind
 from bflnode.consensus.codec.types import AccountId, Amount
-from bflnode.consensus.store.membership import DECISIONS, current_key, is_removed, voting_members
-from bflnode.consensus.store.tables import STAKES, current_rules, current_validators, stake_of
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import DECISIONS, current_key, is_removed, voting_members
+from bflnode.consensus.state.tables import STAKES, current_rules, current_validators, stake_of
+from bflnode.consensus.state.tree import StateReader
 
 Votes = Mapping[AccountId, int]
 """The weight of each account's approval; an account that is missing has none."""

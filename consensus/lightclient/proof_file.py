@@ -30,9 +30,9 @@ from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, AtMost, Between, BlobId, Hash, Unsigned
 from bflnode.consensus.rounds.sums import has_failed, state_after
-from bflnode.consensus.store.archive import SUMMARIES, TaskSummary
-from bflnode.consensus.store.state_proof import MAX_PROOF_BYTES, EntryProof, StateProof, verify_archived, verify_proof
-from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, Account, settled_key
+from bflnode.consensus.state.archive import SUMMARIES, TaskSummary
+from bflnode.consensus.state.state_proof import MAX_PROOF_BYTES, EntryProof, StateProof, verify_archived, verify_proof
+from bflnode.consensus.state.tables import ACCOUNTS, SETTLED, TASKS, Account, settled_key
 
 from .verifier import Clock, LightChain, Trust, VerifiedHeader, verify_light_chain
 

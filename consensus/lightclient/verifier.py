@@ -28,7 +28,7 @@ from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import MAX_TIME_MS, AtMost, BlockId, ChainId, Hash, Milliseconds
-from bflnode.consensus.store.tables import Validators
+from bflnode.consensus.state.tables import Validators
 
 MAX_STEPS = 128
 """Most steps of a chain: at 256 validators three seconds of checking signatures, and 2.3 MB of commits."""

@@ -14,16 +14,16 @@ from bflnode.consensus.chain.terms import NO_BLOB, optimiser_of, sums_of
 from bflnode.consensus.chain.transaction import AggregateBody, ProbeOpening, SumAggregate, probe_commitment
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, TransactionId
-from bflnode.consensus.store.task_tables import ClusterHistory
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.task_tables import ClusterHistory
+from bflnode.consensus.state.workspace import Workspace
 from bflnode.consensus.validators.leaders import head_start_ms
 
-from .aggregators import require_place
-from .cluster_choice import cluster_updates, round_history
-from .clustering import centroids, cluster, matrix_from_triangle
-from .groups.bases import allowed_clusters
-from .groups.roster import Roster, result_source, round_roster
-from .screening import claimed_verdicts
+from .clustering.base_models import allowed_clusters
+from .clustering.cluster_count import cluster_updates, round_history
+from .clustering.roster import Roster, result_source, round_roster
+from .clustering.spectral import centroids, cluster, matrix_from_triangle
+from .election import require_place
+from .screening.verdicts import claimed_verdicts
 from .sums import accept_sum, state_among, sum_outputs
 
 

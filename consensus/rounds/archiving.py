@@ -18,7 +18,7 @@ from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.merkle import GrowingRoot
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.scheduling import task_index
-from bflnode.consensus.store.archive import (
+from bflnode.consensus.state.archive import (
     ARCHIVING,
     MAX_SUMMARY_BYTES,
     SUMMARIES,
@@ -29,9 +29,9 @@ from bflnode.consensus.store.archive import (
     is_archived,
     task_entries,
 )
-from bflnode.consensus.store.tables import MODELS, PARTICIPANTS, SETTLED, TASKS, SeenModel, current_rules, round_of
-from bflnode.consensus.store.tree import StateReader, StateView, entry_hash
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.tables import MODELS, PARTICIPANTS, SETTLED, TASKS, SeenModel, current_rules, round_of
+from bflnode.consensus.state.tree import StateReader, StateView, entry_hash
+from bflnode.consensus.state.workspace import Workspace
 
 from .sums import has_failed
 

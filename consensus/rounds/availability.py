@@ -9,7 +9,7 @@ from collections import Counter
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.chain.task import LearningRound
 from bflnode.consensus.codec.bitmaps import has_bit
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.workspace import Workspace
 
 
 def has_quorum_voted(current: LearningRound) -> bool:

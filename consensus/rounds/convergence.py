@@ -5,8 +5,8 @@ Two rounds are required, because after one a client may still react to the base 
 
 from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, settled_key
+from bflnode.consensus.state.tree import StateReader
 
 
 def has_converged(reader: StateReader, task: Task) -> bool:

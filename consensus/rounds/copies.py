@@ -21,8 +21,8 @@ from bflnode.consensus.chain.terms import sums_of
 from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy.scheduling import task_index
-from bflnode.consensus.store.tables import MODELS, SETTLED, SeenModel, all_tasks, model_key, settled_key
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.tables import MODELS, SETTLED, SeenModel, all_tasks, model_key, settled_key
+from bflnode.consensus.state.workspace import Workspace
 
 _Trained: TypeAlias = frozenset[tuple[AccountId, BlobId, BlobId]]
 

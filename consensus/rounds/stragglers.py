@@ -11,8 +11,8 @@ from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.task import PATIENCE, PATIENCE_WITH_MANY, SLOWEST, LearningRound, Phase, RoundClient
 from bflnode.consensus.chain.terms import is_masked
 from bflnode.consensus.codec.frozen import replace
-from bflnode.consensus.store.clock import leeway_ms, passed_ms
-from bflnode.consensus.store.workspace import EventKind, Workspace
+from bflnode.consensus.state.clock import leeway_ms, passed_ms
+from bflnode.consensus.state.workspace import EventKind, Workspace
 
 from .copies import find_copies
 

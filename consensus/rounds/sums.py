@@ -28,8 +28,8 @@ from bflnode.consensus.chain.transaction import (
 from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash, TransactionId
-from bflnode.consensus.store.membership import current_key
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.membership import current_key
+from bflnode.consensus.state.tables import (
     ABSTENTIONS,
     PARTICIPANTS,
     SETTLED,
@@ -39,8 +39,8 @@ from bflnode.consensus.store.tables import (
     participant_key,
     settled_key,
 )
-from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.store.workspace import EventKind, Workspace
+from bflnode.consensus.state.tree import StateReader
+from bflnode.consensus.state.workspace import EventKind, Workspace
 
 MAX_RETRIES = 200
 """Attempts at one round that do not count as void; with those that do, they stay below a slot's 256."""

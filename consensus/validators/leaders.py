@@ -12,7 +12,7 @@ from bflnode.consensus.chain.task import LINE_LENGTH, LearningRound, Phase, Task
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.tables import (
     TASKS,
     current_queue,
     current_rules,
@@ -20,8 +20,8 @@ from bflnode.consensus.store.tables import (
     present_validators,
     running_rounds,
 )
-from bflnode.consensus.store.task_tables import TASK_QUEUES
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.task_tables import TASK_QUEUES
+from bflnode.consensus.state.tree import StateReader
 
 GOLDEN_RATIO = 0x9E37_79B9_7F4A_7C15
 """The golden ratio's fractional part, times 2**64: the most evenly spread of all sequences of multiples."""

@@ -1,4 +1,4 @@
-"""Measures a private sum for screening. The limits are in `consensus.rounds._sum_bounds`.
+"""Measures a private sum for screening. The limits are in `consensus.rounds.screening.sum_bounds`.
 
 The committee compares these integers, so they come from exactly rounded operations in a fixed order.
 """

@@ -12,9 +12,9 @@ from itertools import combinations, pairwise
 from bflnode.consensus.chain.block import Block
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import TASKS
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import lineage
+from bflnode.consensus.state.tables import TASKS
+from bflnode.consensus.state.tree import StateReader
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.task_archives import MissingArchiveError
 

@@ -25,9 +25,9 @@ from bflnode.consensus.chain.transaction import (
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.rounds.publication import DOUBLES_EVERY, PUBLISHING_PRICE, price_factor
-from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import TASKS, current_rules
-from bflnode.consensus.store.task_tables import MAX_OPEN_TASKS
+from bflnode.consensus.state.membership import lineage
+from bflnode.consensus.state.tables import TASKS, current_rules
+from bflnode.consensus.state.task_tables import MAX_OPEN_TASKS
 from bflnode.storage.chain_store import ChainStore
 
 from ._pay_records import PayRecords

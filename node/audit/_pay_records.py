@@ -10,10 +10,10 @@ from bflnode.consensus.chain.terms import selection_of
 from bflnode.consensus.chain.transaction import ActionKind, Decide, TaskCancel
 from bflnode.consensus.codec.types import AccountId, Amount, Hash
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.store.membership import DECISIONS, AppliedDecision, lineage
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, settled_key
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, Stage
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import DECISIONS, AppliedDecision, lineage
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, all_tasks, settled_key
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, Stage
+from bflnode.consensus.state.tree import StateReader
 
 from .statement import task_statement
 

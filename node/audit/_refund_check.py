@@ -7,8 +7,8 @@ that has pruned the block, after an evaluation round, or for a refund to the adm
 from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.codec.types import Amount
 from bflnode.consensus.economy.scheduling import ENDED
-from bflnode.consensus.store.membership import current_key, lineage
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import current_key, lineage
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.formatting import plain_tokens
 from bflnode.node.reports.statement import Statement
 from bflnode.storage.chain_store import ChainStore

@@ -4,7 +4,7 @@
 one that the node's state holds, number by number, and with the formula. What a snapshot's chain paid before it is
 checked by the formula alone. So a state that somebody has changed is not only wrong: it is known which payout was.
 
-What belongs here: comparing and adding up. The rules are in `consensus.economy.audit`.
+What belongs here: comparing and adding up. The rules are in `consensus.economy.payout_check`.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -15,7 +15,7 @@ from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import Amount, Hash
-from bflnode.consensus.economy.audit import (
+from bflnode.consensus.economy.payout_check import (
     Numbers,
     due_round,
     due_values,
@@ -24,10 +24,10 @@ from bflnode.consensus.economy.audit import (
     stated_values,
 )
 from bflnode.consensus.economy.scheduling import ENDED
-from bflnode.consensus.store.archive import archived_tasks, task_entries, task_of_key
-from bflnode.consensus.store.tables import SETTLED, TASKS, all_tasks
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
-from bflnode.consensus.store.tree import StateReader, StateTree, Table
+from bflnode.consensus.state.archive import archived_tasks, task_entries, task_of_key
+from bflnode.consensus.state.tables import SETTLED, TASKS, all_tasks
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
+from bflnode.consensus.state.tree import StateReader, StateTree, Table
 from bflnode.node.api import chain_types
 from bflnode.storage.chain_store import ChainStore
 

@@ -16,11 +16,11 @@ from bflnode.consensus.chain.task import Aggregation, SettledClient, SettledRoun
 from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.economy.contribution import TOLERANCE, Coalition, agree, coalitions, packed, unpacked
-from bflnode.consensus.economy.valuation import players
-from bflnode.consensus.rounds.groups.roster import recorded_source
-from bflnode.consensus.rounds.screening import context_for, measured_positions
-from bflnode.consensus.store.task_tables import ShapleyEvaluation
+from bflnode.consensus.economy.shapley import TOLERANCE, Coalition, agree, coalitions, packed, unpacked
+from bflnode.consensus.economy.shapley_phases import players
+from bflnode.consensus.rounds.clustering.roster import recorded_source
+from bflnode.consensus.rounds.screening.verdicts import context_for, measured_positions
+from bflnode.consensus.state.task_tables import ShapleyEvaluation
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes, task_model
 from bflnode.fl.recipes import RecipeError
 from bflnode.node.task_profile import defines_inputs

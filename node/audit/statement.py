@@ -9,14 +9,14 @@ from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import MOST_MEDIAN_SAMPLES, Exclusion, SettledRound, Task
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Amount, Hash
-from bflnode.consensus.economy.division import earning_positions, expected_division, pay_of, pays_by_shapley
+from bflnode.consensus.economy.round_pay import earning_positions, expected_division, pay_of, pays_by_shapley
 from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.registration import is_expelled
-from bflnode.consensus.store.membership import current_key, is_removed, lineage
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, participant_key, settled_key
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import current_key, is_removed, lineage
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, current_rules, participant_key, settled_key
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.reports.statement import SiteStatement, Statement, participant_status
 from bflnode.node.task_profile import profile_of
 

@@ -16,10 +16,10 @@ from bflnode.consensus.chain.task import SettledRound, Task, TaskStatus
 from bflnode.consensus.chain.transaction import Decide, Slot, TaskJudge
 from bflnode.consensus.codec.types import AccountId, Amount, Hash
 from bflnode.consensus.economy.scheduling import ENDED
-from bflnode.consensus.store.membership import REMOVED
-from bflnode.consensus.store.tables import SETTLED, settled_key
-from bflnode.consensus.store.task_tables import ShapleyEvaluation
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import REMOVED
+from bflnode.consensus.state.tables import SETTLED, settled_key
+from bflnode.consensus.state.task_tables import ShapleyEvaluation
+from bflnode.consensus.state.tree import StateReader
 from bflnode.storage.chain_store import ChainStore
 
 from ._pay_records import COMMITTEE_ACTIONS, PayRecords, TaskRecords, stopped_tasks

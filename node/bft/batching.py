@@ -14,8 +14,8 @@ from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.chain.task import LearningRound, Phase
 from bflnode.consensus.chain.transaction import Attest, Available, Commit, Reveal, Slot, Transaction
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.tables import current_validators, running_rounds
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import current_validators, running_rounds
+from bflnode.consensus.state.tree import StateReader
 
 from .mempool import Mempool
 

@@ -11,7 +11,7 @@ from bflnode.consensus.chain.block import BlockCommit, Vote, VoteKind
 from bflnode.consensus.chain.genesis import Parameters
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.tables import Attendance
+from bflnode.consensus.state.tables import Attendance
 from bflnode.consensus.tendermint.votes import HeightVoteSet, votes_in
 
 CHANCES = 10

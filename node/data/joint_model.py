@@ -23,8 +23,8 @@ from bflnode.consensus.chain.terms import (
     training_version,
 )
 from bflnode.consensus.codec.types import AccountId, BlobId
-from bflnode.consensus.rounds.groups.bases import majority_cluster
-from bflnode.consensus.rounds.screening import verdicts_of
+from bflnode.consensus.rounds.clustering.base_models import majority_cluster
+from bflnode.consensus.rounds.screening.verdicts import verdicts_of
 from bflnode.fl.aggregate.leave_one_out import Influence
 from bflnode.fl.scoring.label_check import LabelCheck
 from bflnode.fl.train.momentum import share_of_last_round

@@ -19,8 +19,7 @@ from bflnode.node.notifications.outbox import read_outbox
 from bflnode.node.p2p.transport.tunnel import describe_proxy
 from bflnode.node.privacy.datasets.rebuilt_home import ON_HOLD, is_on_hold
 from bflnode.node.runtime.health import NEARLY_FULL_BYTES
-from bflnode.storage._free_space import UNLIMITED_BYTES, free_bytes
-from bflnode.storage.errors import StorageError
+from bflnode.storage.errors import UNLIMITED_BYTES, StorageError, free_bytes
 from bflnode.storage.home_lock import find_holder, running_pid
 
 from .checks import THIS_NODE, Check, CheckResult, InspectedNode, failed, ok, warning

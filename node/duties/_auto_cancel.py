@@ -12,10 +12,10 @@ from bflnode.consensus.chain.task import Phase, Task, TaskStatus
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.consensus.store.archive import registrations
-from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import all_tasks, round_of
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.archive import registrations
+from bflnode.consensus.state.membership import lineage
+from bflnode.consensus.state.tables import all_tasks, round_of
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.config.home import KEY_MODE, Home
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.privacy.guarantee import cost_of, rounds_share

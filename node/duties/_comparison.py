@@ -17,10 +17,10 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.store.archive import registrations
-from bflnode.consensus.store.membership import current_key, is_removed, lineage
-from bflnode.consensus.store.tables import TASKS
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.archive import registrations
+from bflnode.consensus.state.membership import current_key, is_removed, lineage
+from bflnode.consensus.state.tables import TASKS
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.bft.transaction_relay import TransactionRelay
 from bflnode.node.formatting import printable
 from bflnode.node.keys.signer_messages import SignerError

@@ -8,7 +8,7 @@ from itertools import islice
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.data.class_rates import SITE
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.schemas.schema import Schema

@@ -16,7 +16,7 @@ from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.keys import AccountKey
 from bflnode.consensus.codec.types import AccountId, BlobId, ChainId, Hash
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.data.splitting import subkey
 from bflnode.fl.models.architectures import UnknownArchitecture

@@ -7,8 +7,7 @@ from dataclasses import dataclass, replace
 
 import trio
 
-from bflnode.consensus.chain._dropped import is_dropped
-from bflnode.consensus.chain.task import Task, TaskStatus
+from bflnode.consensus.chain.task import Task, TaskStatus, is_dropped
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.rounds.duties import (
     AcceptTask,
@@ -25,8 +24,8 @@ from bflnode.consensus.rounds.duties import (
     UnsealData,
     ValueModels,
 )
-from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import PARTICIPANTS, TASKS, participant_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.workers.trainer import JobError, WorkerError
 from bflnode.node.workers.worker_protocol import RefusalReason
 from bflnode.storage.errors import MissingError, QuotaError, StorageError

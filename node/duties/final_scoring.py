@@ -16,7 +16,7 @@ from bflnode.consensus.chain.task import Task
 from bflnode.consensus.chain.terms import NO_BLOB, checks_labels
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId, Hash
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.data.class_rates import EQUAL, SITE
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes

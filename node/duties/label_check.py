@@ -18,8 +18,8 @@ from bflnode.consensus.chain.terms import checks_labels
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.rounds.duties import Train
-from bflnode.consensus.rounds.label_check import heeds_label_report, takes_label_reports
-from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
+from bflnode.consensus.rounds.screening.label_check import heeds_label_report, takes_label_reports
+from bflnode.consensus.state.tables import SETTLED, round_of, settled_key
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.label_check import LabelCheck, finding_text
 from bflnode.node.data.datasets import recipe_input, summary

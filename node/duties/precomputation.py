@@ -19,8 +19,8 @@ from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.chain.transaction import AggregateBody, Slot
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo, expected_aggregations
-from bflnode.consensus.store.tables import SETTLED, TASKS, round_of, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import SETTLED, TASKS, round_of, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.sync.scheduling import DOWNLOAD_TASK
 from bflnode.node.workers.aggregation_jobs import needs_probe
 from bflnode.node.workers.trainer import JOB_TASK

@@ -16,7 +16,7 @@ from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.economy.scheduling import task_index
 from bflnode.consensus.rounds.duties import last_part
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.scoring.comparison import Score

@@ -28,7 +28,7 @@ from bflnode.consensus.codec.bitmaps import bitmap
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
-from bflnode.consensus.store.tables import round_of
+from bflnode.consensus.state.tables import round_of
 from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.node.exception_groups import unwrapped_errors
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES

@@ -19,8 +19,8 @@ from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.chain.transaction import TaskJudge, TaskValue
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import Hash
-from bflnode.consensus.economy.contribution import Coalition, agree, coalitions, is_complete, packed, unpacked
-from bflnode.consensus.economy.valuation import players
+from bflnode.consensus.economy.shapley import Coalition, agree, coalitions, is_complete, packed, unpacked
+from bflnode.consensus.economy.shapley_phases import players
 from bflnode.consensus.rounds.duties import JudgeLosses, ValueModels
 from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES

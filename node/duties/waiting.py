@@ -12,8 +12,8 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.availability import has_quorum_voted
-from bflnode.consensus.store.tables import current_validators, round_of
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import current_validators, round_of
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.wait_types import DownloadProgress, FileDownload
 from bflnode.node.sync.exchange import BlobExchange
 from bflnode.node.sync.scheduling import Progress

@@ -2,8 +2,8 @@
 
 from typing import TYPE_CHECKING
 
-from bflnode.consensus.rounds.label_check import takes_label_reports
-from bflnode.consensus.store.tables import current_round
+from bflnode.consensus.rounds.screening.label_check import takes_label_reports
+from bflnode.consensus.state.tables import current_round
 
 from .chain import VirtualChain
 from .file import RunPlan

@@ -7,8 +7,8 @@ from math import inf
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.chain.terms import Terms
-from bflnode.consensus.economy.contribution import Coalition, coalitions, is_complete, packed
-from bflnode.consensus.economy.valuation import players
+from bflnode.consensus.economy.shapley import Coalition, coalitions, is_complete, packed
+from bflnode.consensus.economy.shapley_phases import players
 from bflnode.node.workers.coalition_jobs import all_files, coalitions_job
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import CoalitionsResult, RecipeRun

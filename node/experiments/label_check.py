@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from bflnode.consensus.chain.screen_records import NO_REPORT
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.rounds.label_check import label_report
+from bflnode.consensus.rounds.screening.label_check import label_report
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.scoring.label_check import finding_text
 from bflnode.fl.tensors.weights import serialize

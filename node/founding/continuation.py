@@ -22,7 +22,7 @@ from bflnode.consensus.codec.keys import account_text, parse_account, verify
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, Signature
-from bflnode.consensus.store.membership import DECISIONS, current_key
+from bflnode.consensus.state.membership import DECISIONS, current_key
 from bflnode.consensus.tendermint.messages import MAX_HEIGHT, ValidValue
 from bflnode.node.config.account_names import Names, add_names
 from bflnode.node.config.home import FOUNDING, Home, read_founded_genesis

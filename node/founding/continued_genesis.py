@@ -17,14 +17,14 @@ from bflnode.consensus.chain.past import with_past_tasks
 from bflnode.consensus.codec.encoding import MAX_ITEMS
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.economy.shapley_phases import due_payment
 from bflnode.consensus.economy.treasury import treasury_account
-from bflnode.consensus.economy.valuation import due_payment
 from bflnode.consensus.governance.votes import can_decide, carried_members, decision_votes, electorate
-from bflnode.consensus.store.membership import STAKE_OFFERS, voting_members
-from bflnode.consensus.store.supply import money
-from bflnode.consensus.store.tables import ACCOUNTS, STAKES, current_validators
-from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.store.workspace import BlockContext, Workspace
+from bflnode.consensus.state.membership import STAKE_OFFERS, voting_members
+from bflnode.consensus.state.supply import money
+from bflnode.consensus.state.tables import ACCOUNTS, STAKES, current_validators
+from bflnode.consensus.state.tree import StateReader
+from bflnode.consensus.state.workspace import BlockContext, Workspace
 from bflnode.node.formatting import percent, short
 from bflnode.storage.chain_store import Tip
 

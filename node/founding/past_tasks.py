@@ -9,9 +9,9 @@ from bflnode.consensus.chain.past import all_past_tasks
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.rounds.archiving import summary_of
-from bflnode.consensus.store.membership import current_key, lineage
-from bflnode.consensus.store.tables import all_tasks
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import current_key, lineage
+from bflnode.consensus.state.tables import all_tasks
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.privacy.context import OPEN
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.summaries import as_bitmap, releases_of, summed_with

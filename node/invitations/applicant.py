@@ -6,7 +6,7 @@ from contextlib import suppress
 import trio
 
 from bflnode.consensus.codec.keys import AccountKey
-from bflnode.consensus.store.tables import ACCOUNTS
+from bflnode.consensus.state.tables import ACCOUNTS
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.founding._reachable_testnet import is_reachable_testnet
 from bflnode.node.keys.signer_messages import SignerError

@@ -16,8 +16,8 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.governance.decisions import check_draft
 from bflnode.consensus.governance.votes import decision_votes
-from bflnode.consensus.store.membership import STAKE_OFFERS, governance, is_removed, voting_members
-from bflnode.consensus.store.tables import ACCOUNTS, current_rules, stake_of
+from bflnode.consensus.state.membership import STAKE_OFFERS, governance, is_removed, voting_members
+from bflnode.consensus.state.tables import ACCOUNTS, current_rules, stake_of
 from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import known_names, namesakes
 from bflnode.node.config.home import Home, HomeError

@@ -8,7 +8,7 @@ import trio
 from bflnode.consensus.chain.transaction import AcceptVote, Body, Bond, Transaction
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.membership import STAKE_OFFERS
+from bflnode.consensus.state.membership import STAKE_OFFERS
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.state.chain import Chain
 

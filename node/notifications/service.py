@@ -14,9 +14,9 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.scheduling import ENDED, open_tasks
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.store.archive import registrations
-from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.archive import registrations
+from bflnode.consensus.state.tables import PARTICIPANTS, participant_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import KEY_MODE
 from bflnode.node.runtime.health import Cause, Finding

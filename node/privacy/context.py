@@ -27,9 +27,9 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_analysis, is_masked
 from bflnode.consensus.codec.record_json import parse_record, record_to_json
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, AtMost, Hash, Unsigned
-from bflnode.consensus.store.archive import SUMMARIES, TaskSummary, registrations
-from bflnode.consensus.store.membership import current_key, governance, lineage
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.archive import SUMMARIES, TaskSummary, registrations
+from bflnode.consensus.state.membership import current_key, governance, lineage
+from bflnode.consensus.state.tables import (
     ABSTENTIONS,
     MODELS,
     PARTICIPANTS,
@@ -39,7 +39,7 @@ from bflnode.consensus.store.tables import (
     round_of,
     settled_key,
 )
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.data.manifest import is_recipe
 from bflnode.fl.dp.accounting import TaskCost
 from bflnode.node.api import chain_types

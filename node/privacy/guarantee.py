@@ -26,10 +26,10 @@ from bflnode.consensus.chain.terms import (
 )
 from bflnode.consensus.codec.bitmaps import has_bit
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.archive import SUMMARIES, ClientSummary, TaskSummary
-from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, round_of
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.archive import SUMMARIES, ClientSummary, TaskSummary
+from bflnode.consensus.state.membership import lineage
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, round_of
+from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.dp.accounting import (
     DELTA,
     LEAST_COUNTED,

@@ -7,7 +7,7 @@ from operator import or_
 
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.archive import ClientSummary, TaskSummary
+from bflnode.consensus.state.archive import ClientSummary, TaskSummary
 from bflnode.node.task_profile import profile_of
 
 

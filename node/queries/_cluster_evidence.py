@@ -14,20 +14,25 @@ from bflnode.consensus.chain.task import Aggregation, LearningRound, SettledRoun
 from bflnode.consensus.chain.terms import Election, has_group_models, has_stable_groups
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, BlobId
-from bflnode.consensus.rounds.aggregators import queue_entrants
-from bflnode.consensus.rounds.cluster_choice import PEER_WEIGHT, cluster_history, cluster_updates, without_sites
-from bflnode.consensus.rounds.clustering import (
+from bflnode.consensus.rounds.clustering.base_models import FIRST_SPLIT_ROUND, allowed_clusters, successors
+from bflnode.consensus.rounds.clustering.cluster_count import (
+    PEER_WEIGHT,
+    cluster_history,
+    cluster_updates,
+    without_sites,
+)
+from bflnode.consensus.rounds.clustering.roster import Roster, is_comparable
+from bflnode.consensus.rounds.clustering.spectral import (
     SIMILARITY_ONE,
     distances_to_means,
     matrix_from_triangle,
     members_by_label,
 )
-from bflnode.consensus.rounds.groups.bases import FIRST_SPLIT_ROUND, allowed_clusters, successors
-from bflnode.consensus.rounds.groups.roster import Roster, is_comparable
-from bflnode.consensus.store.membership import current_key
-from bflnode.consensus.store.tables import SETTLED, settled_key
-from bflnode.consensus.store.task_tables import ClusterHistory
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.rounds.election import queue_entrants
+from bflnode.consensus.state.membership import current_key
+from bflnode.consensus.state.tables import SETTLED, settled_key
+from bflnode.consensus.state.task_tables import ClusterHistory
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api._cluster_types import ClusterEvidence, MeanSimilarities, Probe
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import StorageError

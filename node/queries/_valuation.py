@@ -5,14 +5,14 @@ from collections.abc import Sequence
 from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.chain.terms import Election
 from bflnode.consensus.codec.keys import account_text, parse_account
-from bflnode.consensus.economy.contribution import gains, unpacked
-from bflnode.consensus.economy.division import earning_positions, pays_by_shapley
 from bflnode.consensus.economy.reputation import POINT
-from bflnode.consensus.economy.valuation import players, valued_rounds
+from bflnode.consensus.economy.round_pay import earning_positions, pays_by_shapley
+from bflnode.consensus.economy.shapley import gains, unpacked
+from bflnode.consensus.economy.shapley_phases import players, valued_rounds
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.store.tables import SETTLED, settled_key
-from bflnode.consensus.store.task_tables import VALUATIONS, ShapleyEvaluation, Stage
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import SETTLED, settled_key
+from bflnode.consensus.state.task_tables import VALUATIONS, ShapleyEvaluation, Stage
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.learning_types import WorthTerms
 from bflnode.node.formatting import plain_tokens
 from bflnode.node.reports.statement import RoundLoss, Statement

@@ -4,8 +4,8 @@ from bflnode.consensus.chain.task import SettledRound, Task, TaskStatus
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.lightclient.proof_file import analysis_files
-from bflnode.consensus.store.membership import current_key
-from bflnode.consensus.store.tables import SETTLED, settled_key
+from bflnode.consensus.state.membership import current_key
+from bflnode.consensus.state.tables import SETTLED, settled_key
 from bflnode.fl.sums.analyses.notes import note
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError

@@ -15,15 +15,15 @@ from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.chain.terms import WHOLE, takes_size_allowance, valued_round_count
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.contribution import gains, size_allowances
-from bflnode.consensus.economy.division import earning_positions
-from bflnode.consensus.economy.history import entry_behind, stored_shapley_values
-from bflnode.consensus.economy.payment import in_proportion
 from bflnode.consensus.economy.reputation import BAD_WEIGHT, POINT, advanced, is_barred, reputation_score
-from bflnode.consensus.economy.valuation import players, unpaid_players, valued_rounds
-from bflnode.consensus.store.tables import PARTICIPANTS
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, Stage
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.economy.reputation_history import entry_behind, stored_shapley_values
+from bflnode.consensus.economy.round_pay import earning_positions
+from bflnode.consensus.economy.shapley import gains, size_allowances
+from bflnode.consensus.economy.shapley_pay import in_proportion
+from bflnode.consensus.economy.shapley_phases import players, unpaid_players, valued_rounds
+from bflnode.consensus.state.tables import PARTICIPANTS
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, Stage
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.learning_types import Prospect, ReputationTerms, WorthRound, WorthTerms
 from bflnode.node.formatting import plain_tokens
 

@@ -19,8 +19,8 @@ from bflnode.consensus.chain.terms import (
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.sums import has_failed, state_among
-from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import SETTLED, round_of, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.data.class_rates import SITE
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores

@@ -14,9 +14,9 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.governance.votes import decision_votes
-from bflnode.consensus.store.membership import STAKE_OFFERS
-from bflnode.consensus.store.tables import ACCOUNTS, PARTICIPANTS, current_validators
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import STAKE_OFFERS
+from bflnode.consensus.state.tables import ACCOUNTS, PARTICIPANTS, current_validators
+from bflnode.consensus.state.tree import StateReader
 from bflnode.consensus.validators.staking import validator_status
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import ParameterError

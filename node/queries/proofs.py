@@ -29,10 +29,10 @@ from bflnode.consensus.lightclient.proof_file import (
     encode_proof,
 )
 from bflnode.consensus.lightclient.verifier import SignedHeader, make_light_chain
-from bflnode.consensus.store.archive import SUMMARIES, is_archived
-from bflnode.consensus.store.state_proof import StateProof, prove, prove_archived
-from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, Validators, settled_key
-from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.state.archive import SUMMARIES, is_archived
+from bflnode.consensus.state.state_proof import StateProof, prove, prove_archived
+from bflnode.consensus.state.tables import ACCOUNTS, SETTLED, TASKS, Validators, settled_key
+from bflnode.consensus.state.tree import StateTree
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.formatting import hex_digits

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.history import NotedTask, noted_tasks, steps
 from bflnode.consensus.economy.reputation import (
     BAD_WEIGHT,
     BAR,
@@ -20,8 +19,9 @@ from bflnode.consensus.economy.reputation import (
     present_entry,
     reputation_score,
 )
+from bflnode.consensus.economy.reputation_history import NotedTask, noted_tasks, steps
 from bflnode.consensus.economy.scheduling import requester_of
-from bflnode.consensus.store.task_tables import MAX_GOOD, REPUTATIONS, ReputationEntry
+from bflnode.consensus.state.task_tables import MAX_GOOD, REPUTATIONS, ReputationEntry
 from bflnode.node.api import learning_types
 from bflnode.node.state._task_reputation import bar_of, neutral_reason, replayed_tasks, score_of
 

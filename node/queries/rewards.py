@@ -23,15 +23,15 @@ from bflnode.consensus.chain.transaction import Available, Fault
 from bflnode.consensus.codec.bitmaps import has_bit
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN, AccountId, BlobId, TransactionId
-from bflnode.consensus.economy.division import earning_positions, expected_division, pay_of, pays_by_shapley
-from bflnode.consensus.economy.history import stored_shapley_values
+from bflnode.consensus.economy.cluster_pay import Payout, Ratio, bfln_payout
 from bflnode.consensus.economy.reputation import POINT
-from bflnode.consensus.economy.rewards import Payout, Ratio, bfln_payout
+from bflnode.consensus.economy.reputation_history import stored_shapley_values
+from bflnode.consensus.economy.round_pay import earning_positions, expected_division, pay_of, pays_by_shapley
 from bflnode.consensus.rounds.registration import is_expelled
-from bflnode.consensus.rounds.screening import LEFT_OUT
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, settled_key
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.rounds.screening.verdicts import LEFT_OUT
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, current_rules, settled_key
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.learning_types import ClientReward, ContributionPayout, Place, Reward, Rewards, RewardTransactions
 from bflnode.node.formatting import listed, plain_tokens
 from bflnode.node.reports._bars import BAR_EFFECT, Bar, bar_reason

@@ -25,16 +25,16 @@ from bflnode.consensus.chain.terms import NO_BLOB, Election
 from bflnode.consensus.chain.transaction import Fault, Slot, model_commitment
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, BlobId, ChainId, Hash, TransactionId
-from bflnode.consensus.economy.division import expected_division
 from bflnode.consensus.economy.reputation import POINT
-from bflnode.consensus.rounds.aggregators import race_weight
-from bflnode.consensus.rounds.clustering import matrix_from_triangle
-from bflnode.consensus.rounds.label_check import label_report
-from bflnode.consensus.rounds.screening import after_screening, verdicts_of
+from bflnode.consensus.economy.round_pay import expected_division
+from bflnode.consensus.rounds.clustering.spectral import matrix_from_triangle
+from bflnode.consensus.rounds.election import race_weight
+from bflnode.consensus.rounds.screening.label_check import label_report
+from bflnode.consensus.rounds.screening.verdicts import after_screening, verdicts_of
 from bflnode.consensus.rounds.sums import has_failed
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, current_round, running_rounds, settled_key
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, TASKS, current_round, running_rounds, settled_key
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api import learning_types
 from bflnode.node.api import round_view as view_types
 from bflnode.node.api.chain_types import RoundProgress, RunningRoundLine

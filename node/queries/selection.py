@@ -13,8 +13,8 @@ from bflnode.consensus.chain.terms import (
     selection_of,
 )
 from bflnode.consensus.codec.types import AccountId, BlobId
-from bflnode.consensus.store.tables import METRICS, SETTLED, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import METRICS, SETTLED, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.learning_types import Group
 from bflnode.node.api.named_metrics import format_metric

@@ -19,16 +19,16 @@ from bflnode.consensus.chain.task import (
 from bflnode.consensus.chain.terms import Pay, Screen, reports_left_out_sites, screen_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.division import earning_positions, pay_of
-from bflnode.consensus.rounds.cluster_choice import UNRELATED_GAP
-from bflnode.consensus.rounds.clustering import SIMILARITY_ONE, matrix_from_triangle
+from bflnode.consensus.economy.round_pay import earning_positions, pay_of
+from bflnode.consensus.rounds.clustering.cluster_count import UNRELATED_GAP
+from bflnode.consensus.rounds.clustering.spectral import SIMILARITY_ONE, matrix_from_triangle
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.registration import is_expelled
-from bflnode.consensus.rounds.screening import MIN_SITES, verdicts_of
-from bflnode.consensus.store.archive import registrations
-from bflnode.consensus.store.membership import current_key, governance, is_removed, lineage
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, current_rules, settled_key
-from bflnode.consensus.store.tree import StateReader, StateTree
+from bflnode.consensus.rounds.screening.verdicts import MIN_SITES, verdicts_of
+from bflnode.consensus.state.archive import registrations
+from bflnode.consensus.state.membership import current_key, governance, is_removed, lineage
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, all_tasks, current_rules, settled_key
+from bflnode.consensus.state.tree import StateReader, StateTree
 from bflnode.node.config.account_labels import account_label
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import listed

@@ -17,15 +17,15 @@ from bflnode.consensus.chain.transaction import ActionKind
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import AccountId, ChainId, Hash
-from bflnode.consensus.economy.payment import net_round_pay
 from bflnode.consensus.economy.reputation import POINT, reputation_score, settled_rounds
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.consensus.economy.valuation import deadline_header_ms
+from bflnode.consensus.economy.shapley_pay import net_round_pay
+from bflnode.consensus.economy.shapley_phases import deadline_header_ms
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.publication import MAX_TASKS_OF_REQUESTER, can_open, is_accepted, publishing_price
 from bflnode.consensus.rounds.registration import is_expelled
-from bflnode.consensus.store.archive import is_archived, registrations
-from bflnode.consensus.store.membership import (
+from bflnode.consensus.state.archive import is_archived, registrations
+from bflnode.consensus.state.membership import (
     DECISIONS,
     STAKE_OFFERS,
     current_key,
@@ -34,7 +34,7 @@ from bflnode.consensus.store.membership import (
     named_sites,
     voting_members,
 )
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.tables import (
     ABSTENTIONS,
     PARTICIPANTS,
     SETTLED,
@@ -43,8 +43,8 @@ from bflnode.consensus.store.tables import (
     current_validators,
     settled_key,
 )
-from bflnode.consensus.store.task_tables import MAX_OPEN_TASKS, VALUATIONS
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.task_tables import MAX_OPEN_TASKS, VALUATIONS
+from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.attendance_types import Attendance, SiteCounts, start_text

@@ -9,8 +9,8 @@ from bflnode.consensus.chain.transaction import AggregateBody, Bond, Slot, Trans
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.consensus.store.tables import SETTLED, TASKS, round_of, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import SETTLED, TASKS, round_of, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api import chain_types
 from bflnode.node.api.round_view import BlockRound, RoundView
 from bflnode.node.audit.account_history import AccountHistory

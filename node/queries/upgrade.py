@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.membership import voting_members
-from bflnode.consensus.store.tables import current_edition, current_validators
+from bflnode.consensus.state.membership import voting_members
+from bflnode.consensus.state.tables import current_edition, current_validators
 from bflnode.node.api import chain_types
 
 from .inspector import ChainQueries

@@ -9,8 +9,8 @@ from bflnode.consensus.chain.transaction import Evidence
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import AccountId, TransactionId
-from bflnode.consensus.store.membership import is_removed
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.membership import is_removed
+from bflnode.consensus.state.tables import (
     OFFENCES,
     STAKES,
     Offence,
@@ -19,7 +19,7 @@ from bflnode.consensus.store.tables import (
     current_validators,
     stake_of,
 )
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tree import StateReader
 from bflnode.consensus.validators.staking import validator_status
 from bflnode.node.api import chain_types
 from bflnode.node.runtime.standing_advice import advice

@@ -2,7 +2,7 @@
 
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.types import AccountId, BlobId
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.learning_types import Model
 from bflnode.node.state.file_access import withholding_reason
 from bflnode.node.state.results import final_outputs

@@ -97,7 +97,7 @@ class Statement(TypedDict):
 
 def participant_status(misses: int, *, is_leaving: bool, is_expelled: bool) -> str:
     """One of active, expelled, dropped (for missed rounds), and left."""
-    from bflnode.consensus.chain._dropped import is_dropped
+    from bflnode.consensus.chain.task import is_dropped
 
     if not is_leaving:
         return "active"

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from bflnode.consensus.chain.task import LearningRound, Phase, Task, TaskStatus
 from bflnode.consensus.codec.types import BlobId, Hash
-from bflnode.consensus.store.tables import TASKS, round_of
+from bflnode.consensus.state.tables import TASKS, round_of
 from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, JobProgress, TaskProgress
 from bflnode.node.runtime.node import Node
 from bflnode.node.state.participation import awaits_validation_key

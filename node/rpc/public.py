@@ -10,8 +10,8 @@ from typing import Any
 
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.store.tables import SETTLED, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import SETTLED, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.errors import ForbiddenError
 from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, TaskProgress

@@ -18,15 +18,15 @@ from prometheus_client.metrics_core import Metric
 from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.consensus.store.tables import OFFENCES, SETTLED, current_attendance, current_validators, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import OFFENCES, SETTLED, current_attendance, current_validators, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
 from bflnode.node.config.memory import memory_limits
 from bflnode.node.duties.failures import is_enrolled, is_learning
 from bflnode.node.queries.validators import validators_away
 from bflnode.node.runtime.duty_health import was_expelled
 from bflnode.node.runtime.health import OWNER_ONLY, Cause, missing_stake
-from bflnode.storage._free_space import free_bytes
+from bflnode.storage.errors import free_bytes
 
 if TYPE_CHECKING:
     from bflnode.node.runtime.node import Node

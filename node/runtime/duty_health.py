@@ -15,8 +15,8 @@ from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import Train, last_settled
 from bflnode.consensus.rounds.registration import has_broken_too_often
-from bflnode.consensus.store.membership import DECISIONS, admission_obstacle, is_removed
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.membership import DECISIONS, admission_obstacle, is_removed
+from bflnode.consensus.state.tables import (
     ACCOUNTS,
     PARTICIPANTS,
     SETTLED,
@@ -27,7 +27,7 @@ from bflnode.consensus.store.tables import (
     settled_key,
     stake_of,
 )
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tree import StateReader
 from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
 from bflnode.node.api.wait_types import duty_text
 from bflnode.node.config.account_labels import named_account

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.consensus.store.tables import current_validators
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import current_validators
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.state.file_access import task_parties
 from bflnode.node.state.participation import task_label
 

@@ -19,7 +19,7 @@ from bflnode.consensus.chain.genesis import Parameters
 from bflnode.consensus.codec.keys import AccountKey, account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.lightclient.verifier import CLOCK_DRIFT_MS
-from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.state.tables import current_validators
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.bft.driver import ConsensusDriver
 from bflnode.node.clock import now_ms
@@ -44,9 +44,8 @@ from bflnode.node.stewardship.decision_relay import DecisionRelay
 from bflnode.node.sync.following import Follower
 from bflnode.node.sync.synchroniser import BlockSync
 from bflnode.node.workers.code_stamp import REPLACED, RESTART, code_stamp
-from bflnode.storage._free_space import free_bytes
 from bflnode.storage.blob_store import BlobStore
-from bflnode.storage.errors import StorageError
+from bflnode.storage.errors import StorageError, free_bytes
 
 from .duty_health import (
     REPORTED_MS,

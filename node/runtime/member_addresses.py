@@ -3,9 +3,9 @@
 from contextlib import suppress
 
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.membership import current_key, governance, is_removed
-from bflnode.consensus.store.tables import ACCOUNTS
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import current_key, governance, is_removed
+from bflnode.consensus.state.tables import ACCOUNTS
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.founding.founding_file import read_founding_file
 from bflnode.node.p2p.address_book import KeyStatus, MemberNode

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.membership import DECISIONS, REMOVED, current_key, governance, is_removed, lineage
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import DECISIONS, REMOVED, current_key, governance, is_removed, lineage
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.config.account_labels import ACCOUNT
 from bflnode.node.config.account_names import ChainNames, Names, store_chain_names
 from bflnode.node.config.home import Home, HomeError

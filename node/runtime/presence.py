@@ -18,7 +18,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, AtMost, Unsigned
-from bflnode.consensus.store.tables import ACCOUNTS, current_validators
+from bflnode.consensus.state.tables import ACCOUNTS, current_validators
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable

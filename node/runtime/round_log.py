@@ -16,12 +16,12 @@ from bflnode.consensus.chain.task import Exclusion, SettledClient, SettledRound,
 from bflnode.consensus.chain.terms import Pay
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
-from bflnode.consensus.economy.history import stored_shapley_values
 from bflnode.consensus.economy.reputation import POINT, TaskConduct, advanced, earned, present_entry, shown_by
+from bflnode.consensus.economy.reputation_history import stored_shapley_values
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.store.tables import SETTLED, TASKS, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import SETTLED, TASKS, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.comparison_text import brief_verdict
 from bflnode.node.api.named_metrics import format_metric, metric_names
 from bflnode.node.config.account_labels import account_label

@@ -9,10 +9,10 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.scheduling import ENDED, open_tasks
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.rounds.label_check import label_report
-from bflnode.consensus.rounds.screening import verdicts_of
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.rounds.screening.label_check import label_report
+from bflnode.consensus.rounds.screening.verdicts import verdicts_of
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import short
 from bflnode.node.privacy.datasets.store import DatasetStore

@@ -2,9 +2,9 @@
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.membership import REMOVED, governance, is_bonding_closed
-from bflnode.consensus.store.tables import stake_of
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import REMOVED, governance, is_bonding_closed
+from bflnode.consensus.state.tables import stake_of
+from bflnode.consensus.state.tree import StateReader
 from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
 from bflnode.node.formatting import tokens_text
 

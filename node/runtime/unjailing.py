@@ -9,7 +9,7 @@ import trio
 from bflnode.consensus.chain.transaction import Body, Transaction, Unjail
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.tables import stake_of
+from bflnode.consensus.state.tables import stake_of
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.state.chain import Chain
 from bflnode.storage.durable import write_durably

@@ -9,7 +9,7 @@ import shutil
 from pathlib import Path
 
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.membership import lineage
+from bflnode.consensus.state.membership import lineage
 from bflnode.node.config.home import Home, HomeError, read_secret_key, replace_key_file
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.state.stored_chain import open_store, stopped

@@ -12,8 +12,8 @@ from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.sums import has_failed
-from bflnode.consensus.store.tables import SETTLED, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import SETTLED, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.task_profile import task_profile
 
 from ._site_findings import Severity, SiteFinding

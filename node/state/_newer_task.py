@@ -3,9 +3,9 @@
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import all_tasks
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import lineage
+from bflnode.consensus.state.tables import all_tasks
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.config.home import Home
 from bflnode.node.task_profile import profile_of
 

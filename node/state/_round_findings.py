@@ -9,9 +9,9 @@ from bflnode.consensus.chain.task import LearningRound, SettledRound, Task
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.registration import BROKEN_TO_LEAVE, is_expelled
-from bflnode.consensus.rounds.screening import AGREEMENT_DIVISOR, penalised_positions, verdicts_of
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.rounds.screening.verdicts import AGREEMENT_DIVISOR, penalised_positions, verdicts_of
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.config.home import Home
 from bflnode.node.task_profile import profile_of
 

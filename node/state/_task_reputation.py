@@ -8,14 +8,14 @@ from collections.abc import Mapping
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.history import NotedTask, noted_tasks, steps, stored_shapley_values
 from bflnode.consensus.economy.reputation import BAR, NEW, POINT, advanced, earned, present_entry, settled_rounds
+from bflnode.consensus.economy.reputation_history import NotedTask, noted_tasks, steps, stored_shapley_values
 from bflnode.consensus.economy.scheduling import ENDED, requester_of
-from bflnode.consensus.store.archive import registrations
-from bflnode.consensus.store.membership import current_key, lineage
-from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
-from bflnode.consensus.store.task_tables import REPUTATIONS, ReputationEntry
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.archive import registrations
+from bflnode.consensus.state.membership import current_key, lineage
+from bflnode.consensus.state.tables import PARTICIPANTS, participant_key
+from bflnode.consensus.state.task_tables import REPUTATIONS, ReputationEntry
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.reports._bars import Bar
 from bflnode.storage.task_archives import MissingArchiveError
 

@@ -7,8 +7,8 @@ from bflnode.consensus.chain.block import Block, BlockCommit, Header
 from bflnode.consensus.chain.finality import verify_final
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.ledger import validate_block
-from bflnode.consensus.store.tables import EDITION, current_validators
-from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.state.tables import EDITION, current_validators
+from bflnode.consensus.state.tree import StateTree
 from bflnode.storage.chain_store import ExecutedBlock
 
 MAX_RUN_BLOCKS = 32

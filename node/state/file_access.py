@@ -11,14 +11,14 @@ from bflnode.consensus.chain.specification import AggregationFunctionId
 from bflnode.consensus.chain.task import Aggregation, Task, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, optimiser_of
 from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.rounds.clustering.base_models import majority_cluster
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.rounds.groups.bases import majority_cluster
 from bflnode.consensus.rounds.sums import state_among
-from bflnode.consensus.store.archive import registrations
-from bflnode.consensus.store.membership import current_key, is_removed
-from bflnode.consensus.store.tables import SETTLED, current_validators, round_of, settled_key
-from bflnode.consensus.store.task_tables import VALUATIONS
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.archive import registrations
+from bflnode.consensus.state.membership import current_key, is_removed
+from bflnode.consensus.state.tables import SETTLED, current_validators, round_of, settled_key
+from bflnode.consensus.state.task_tables import VALUATIONS
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.task_archives import MissingArchiveError
 

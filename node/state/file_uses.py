@@ -15,11 +15,11 @@ from itertools import chain
 from bflnode.consensus.chain.task import LearningRound, RoundClient, SettledClient, SettledRound, Task
 from bflnode.consensus.chain.terms import task_files
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
-from bflnode.consensus.rounds.screening import measured_positions
-from bflnode.consensus.store.archive import TASK_ID_BYTES
-from bflnode.consensus.store.membership import current_key
-from bflnode.consensus.store.tables import MODELS, ROUNDS, SETTLED, TASKS, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.rounds.screening.verdicts import measured_positions
+from bflnode.consensus.state.archive import TASK_ID_BYTES
+from bflnode.consensus.state.membership import current_key
+from bflnode.consensus.state.tables import MODELS, ROUNDS, SETTLED, TASKS, settled_key
+from bflnode.consensus.state.tree import StateReader
 
 from .file_access import public_files, task_parties, was_accepted
 from .task_history import recent_tasks

@@ -7,8 +7,8 @@ admissions, so a name keeps its privacy history even if it passes to another org
 from collections.abc import Mapping
 
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.membership import DECISIONS, current_key, is_removed, lineage
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import DECISIONS, current_key, is_removed, lineage
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.config.account_names import namesakes
 
 

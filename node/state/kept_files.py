@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy.scheduling import ENDED
-from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import current_validators
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import lineage
+from bflnode.consensus.state.tables import current_validators
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.formatting import listed
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore

@@ -6,8 +6,8 @@ from typing import Protocol, TypeVar
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.types import BlobId, Hash
-from bflnode.consensus.store.tables import SETTLED
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import SETTLED
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.task_profile import TaskProfile, profile_of
 from bflnode.storage.task_archives import MissingArchiveError
 

@@ -8,8 +8,8 @@ from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.outdated import OLDEST_TRAINED_EDITION, is_outdated
 from bflnode.consensus.chain.task import STOPPABLE, Phase, Task, TaskStatus
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.consensus.store.tables import SETTLED, current_edition, current_rules, round_of, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import SETTLED, current_edition, current_rules, round_of, settled_key
+from bflnode.consensus.state.tree import StateReader
 
 OUTDATED = (
     f"it is outdated: it has the terms of an edition before {OLDEST_TRAINED_EDITION}, which can give wrong results, so "

@@ -11,10 +11,10 @@ from bflnode.consensus.economy.reputation import present_entry
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.registration import has_broken_too_often, is_expelled
-from bflnode.consensus.store.membership import current_key, is_left_out, is_removed
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, round_of, settled_key
-from bflnode.consensus.store.task_tables import VALUATIONS, Stage
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import current_key, is_left_out, is_removed
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, round_of, settled_key
+from bflnode.consensus.state.task_tables import VALUATIONS, Stage
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.reports._bars import bar_reason
 from bflnode.node.state._task_reputation import bar_of, task_bar
 from bflnode.node.state.outdated_tasks import OUTDATED, is_stranded

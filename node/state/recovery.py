@@ -11,14 +11,14 @@ from pathlib import Path
 
 from bflnode.consensus.chain.block import Vote
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.state.tables import current_validators
 from bflnode.consensus.tendermint.messages import MAX_HEIGHT, Step
 from bflnode.node.config.home import Home
-from bflnode.storage._unfinished_write import drop_unfinished_write
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.durable import is_present, matching_paths, sync_folder, write_durably
 from bflnode.storage.errors import CorruptStore, disk_errors, from_os_error
 from bflnode.storage.signer_wal import SignerWal
+from bflnode.storage.unfinished_write import drop_unfinished_write
 
 from .chain import Chain
 from .rollback import ROLLED_BACK

@@ -2,16 +2,15 @@
 
 from collections.abc import Mapping, Sequence
 
-from bflnode.consensus.chain._dropped import is_dropped
-from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.chain.task import SettledRound, Task, is_dropped
 from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, optimiser_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.registration import is_expelled
-from bflnode.consensus.rounds.screening import LEFT_OUT
-from bflnode.consensus.store.membership import current_key, is_removed, lineage
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.rounds.screening.verdicts import LEFT_OUT
+from bflnode.consensus.state.membership import current_key, is_removed, lineage
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.learning_types import Group
 from bflnode.node.config.account_labels import account_label
 from bflnode.node.formatting import listed

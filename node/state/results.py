@@ -19,11 +19,11 @@ from bflnode.consensus.chain.terms import (
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.duties import last_part
 from bflnode.consensus.rounds.registration import largest_cluster
-from bflnode.consensus.rounds.screening import LEFT_OUT
+from bflnode.consensus.rounds.screening.verdicts import LEFT_OUT
 from bflnode.consensus.rounds.sums import state_among
-from bflnode.consensus.store.membership import current_key, lineage
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import current_key, lineage
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.task_profile import profile_of
 
 from .served_task import has_stopped_training, last_successful_round, was_cancelled

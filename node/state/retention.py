@@ -11,7 +11,7 @@ from bflnode.consensus.chain.terms import Pay, task_files
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.economy.scheduling import ENDED, task_index
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.tables import (
     MODELS,
     PARTICIPANTS,
     SETTLED,
@@ -22,7 +22,7 @@ from bflnode.consensus.store.tables import (
     running_rounds,
     settled_key,
 )
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import StoredBlob
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from bflnode.node.config.home import Home
 from bflnode.node.keys.private_files import make_private_folder
-from bflnode.storage.archive import ArchiveHead, ArchiveWriter, write_blocks
+from bflnode.storage.chain_export import ArchiveHead, ArchiveWriter, write_blocks
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.durable import atomic_file, sync_folder
 from bflnode.storage.errors import disk_errors

@@ -2,8 +2,8 @@
 
 from bflnode.consensus.chain.screen_records import CONFUSED, ScreenedUpdate
 from bflnode.consensus.chain.task import LearningRound, SettledRound
-from bflnode.consensus.rounds.label_check import label_report
-from bflnode.consensus.rounds.screening import verdicts_of
+from bflnode.consensus.rounds.screening.label_check import label_report
+from bflnode.consensus.rounds.screening.verdicts import verdicts_of
 
 
 def label_report_text(found: LearningRound | SettledRound, position: int) -> str:

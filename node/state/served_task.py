@@ -9,10 +9,10 @@ from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.rounds.sums import has_failed
-from bflnode.consensus.store.archive import SUMMARIES
-from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, settled_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.archive import SUMMARIES
+from bflnode.consensus.state.membership import lineage
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, settled_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.durable import write_durably

@@ -7,9 +7,9 @@ from bflnode.consensus.chain.outdated import is_outdated
 from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.economy.scheduling import ENDED
-from bflnode.consensus.store.tables import TASKS, all_tasks
-from bflnode.consensus.store.task_tables import OPEN_TASKS
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import TASKS, all_tasks
+from bflnode.consensus.state.task_tables import OPEN_TASKS
+from bflnode.consensus.state.tree import StateReader
 
 Value = TypeVar("Value")
 

@@ -19,7 +19,7 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, Unsigned
 from bflnode.consensus.governance.decisions import check_draft, check_presence
 from bflnode.consensus.governance.votes import decision_votes, tally
-from bflnode.consensus.store.tables import ACCOUNTS
+from bflnode.consensus.state.tables import ACCOUNTS
 from bflnode.node.config.account_labels import with_names
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home

@@ -13,7 +13,7 @@ from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import Unsigned
 from bflnode.consensus.governance.admissions import is_admission
 from bflnode.consensus.governance.votes import decision_votes
-from bflnode.consensus.store.membership import governance
+from bflnode.consensus.state.membership import governance
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.state.chain import Chain

@@ -9,8 +9,8 @@ from bflnode.consensus.chain.transaction import Action, ActionKind, Decide
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.governance.votes import decision_votes
-from bflnode.consensus.store.membership import DECISIONS, AppliedDecision, current_key, is_removed
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import DECISIONS, AppliedDecision, current_key, is_removed
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.config.account_labels import account_label
 from bflnode.node.formatting import moment
 from bflnode.node.state.chain import Chain

@@ -16,8 +16,8 @@ from bflnode.consensus.codec.types import AccountId, AtMost, ChainId, Unsigned
 from bflnode.consensus.governance.admissions import valid_number
 from bflnode.consensus.governance.decisions import check_draft
 from bflnode.consensus.governance.votes import decision_votes
-from bflnode.consensus.store.membership import DECISIONS, current_key, governance
-from bflnode.consensus.store.workspace import BlockContext, Workspace
+from bflnode.consensus.state.membership import DECISIONS, current_key, governance
+from bflnode.consensus.state.workspace import BlockContext, Workspace
 from bflnode.node.config.account_names import namesakes
 from bflnode.node.config.home import Home
 from bflnode.node.state.chain import Chain

@@ -12,7 +12,7 @@ from bflnode.consensus.chain.block import Block, BlockCommit, verify_body
 from bflnode.consensus.chain.finality import verify_final
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.codec.types import AccountId, ChainId
-from bflnode.consensus.store.tables import current_validators, previous_validators
+from bflnode.consensus.state.tables import current_validators, previous_validators
 from bflnode.consensus.tendermint.messages import ConsensusStatus, Step
 from bflnode.node.bft.driver import ConsensusDriver, FinalBlockReceived
 from bflnode.node.p2p.messages import MAX_GOSSIP_BYTES, STATUS, FinalBlock, blocks_topic

@@ -19,10 +19,10 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.store.archive import SUMMARIES, TaskSummary, is_archived, registrations, task_entries
-from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import TASKS
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.archive import SUMMARIES, TaskSummary, is_archived, registrations, task_entries
+from bflnode.consensus.state.membership import lineage
+from bflnode.consensus.state.tables import TASKS
+from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.formulas.plan import MAX_PLAN_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.p2p.messages import (

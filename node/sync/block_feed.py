@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from bflnode.consensus.chain.block import Block, BlockCommit
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.tables import current_validators, previous_validators
+from bflnode.consensus.state.tables import current_validators, previous_validators
 from bflnode.consensus.tendermint.machine import Machine
 from bflnode.node.p2p.messages import (
     FINALS,

@@ -9,9 +9,9 @@ import trio
 from bflnode.consensus.codec.blob import MAX_MANIFEST_BYTES, BlobManifest
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
-from bflnode.consensus.store.membership import is_removed
-from bflnode.consensus.store.tables import current_validators
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import is_removed
+from bflnode.consensus.state.tables import current_validators
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.p2p.messages import MANIFESTS, ManifestRequest
 from bflnode.node.p2p.network import Network, TransportError
 from bflnode.node.p2p.peers import Peers

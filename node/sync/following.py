@@ -18,7 +18,7 @@ import trio
 from bflnode.consensus.chain.quorum import exceeds_third
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.state.tables import current_validators
 from bflnode.node.bft.driver import ConsensusDriver
 from bflnode.node.p2p.address_book import MAX_HEARSAY, MAX_PROVEN
 from bflnode.node.p2p.messages import (

@@ -16,9 +16,9 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.economy.scheduling import open_tasks, task_index
 from bflnode.consensus.lightclient.proof_file import analysis_files
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.store.tables import SETTLED, TASKS, current_rules, running_rounds, settled_key
-from bflnode.consensus.store.task_tables import OPEN_TASKS
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import SETTLED, TASKS, current_rules, running_rounds, settled_key
+from bflnode.consensus.state.task_tables import OPEN_TASKS
+from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.state.chain import Chain

@@ -1,4 +1,4 @@
-"""Applies `consensus.store.membership` to the peers of a private network: only members are served.
+"""Applies `consensus.state.membership` to the peers of a private network: only members are served.
 
 A removed key is disconnected. Any other non-member stays connected and receives nothing: this node may lag behind the
 block that admitted the peer, and need that block from it.
@@ -10,8 +10,8 @@ import trio
 
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, Signature
-from bflnode.consensus.store.membership import is_members_only, is_removed, is_served
-from bflnode.consensus.store.tables import ACCOUNTS
+from bflnode.consensus.state.membership import is_members_only, is_removed, is_served
+from bflnode.consensus.state.tables import ACCOUNTS
 from bflnode.node.p2p.messages import MEMBERSHIP, MembershipRequest
 from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportError
 from bflnode.node.p2p.peers import HELLO_TIMEOUT_S, Peers

@@ -14,10 +14,10 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy.scheduling import ENDED, open_tasks
 from bflnode.consensus.rounds.sums import previous_round, state_after
-from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import current_validators
-from bflnode.consensus.store.task_tables import OPEN_TASKS
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import lineage
+from bflnode.consensus.state.tables import current_validators
+from bflnode.consensus.state.task_tables import OPEN_TASKS
+from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.state.chain import Chain

@@ -26,8 +26,8 @@ from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId, BlockId
 from bflnode.consensus.lightclient.verifier import Clock, LightChain, Trust, trusting_period_ms, verify_light_chain
-from bflnode.consensus.store.snapshot import Snapshot, parse_snapshot, read_state, verify_file, verify_snapshot
-from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.state.snapshot import Snapshot, parse_snapshot, read_state, verify_file, verify_snapshot
+from bflnode.consensus.state.tree import StateTree
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration

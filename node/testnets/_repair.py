@@ -13,8 +13,8 @@ from pathlib import Path
 from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import SETTLED, all_tasks
+from bflnode.consensus.state.membership import lineage
+from bflnode.consensus.state.tables import SETTLED, all_tasks
 from bflnode.node.audit.recipes import NotRecomputedError
 from bflnode.node.audit.reexecution import AggregationAudit, FaultError
 from bflnode.node.config.home import Home

@@ -12,7 +12,7 @@ from bflnode.consensus.chain.terms import Pay, Terms
 from bflnode.consensus.chain.transaction import model_commitment
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, Amount, BlobId
-from bflnode.consensus.economy.audit import (
+from bflnode.consensus.economy.payout_check import (
     Numbers,
     due_round,
     due_values,
@@ -20,16 +20,16 @@ from bflnode.consensus.economy.audit import (
     stated_round,
     stated_values,
 )
-from bflnode.consensus.economy.division import Share, expected_division, pay_of
+from bflnode.consensus.economy.round_pay import Share, expected_division, pay_of
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.ledger import genesis_state, validate_block
-from bflnode.consensus.rounds.screening import LEFT_OUT
+from bflnode.consensus.rounds.screening.verdicts import LEFT_OUT
 from bflnode.consensus.rounds.sums import has_failed
-from bflnode.consensus.store.membership import governance
-from bflnode.consensus.store.supply import money
-from bflnode.consensus.store.tables import SETTLED, TASKS, all_tasks
-from bflnode.consensus.store.task_tables import VALUATIONS, Stage
-from bflnode.consensus.store.tree import StateReader, StateTree
+from bflnode.consensus.state.membership import governance
+from bflnode.consensus.state.supply import money
+from bflnode.consensus.state.tables import SETTLED, TASKS, all_tasks
+from bflnode.consensus.state.task_tables import VALUATIONS, Stage
+from bflnode.consensus.state.tree import StateReader, StateTree
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.audit._fault_text import fault_text
 from bflnode.node.audit.verify import verify_chain

@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from bflnode.consensus.chain.task import Exclusion, SettledClient, SettledRound
 from bflnode.consensus.chain.terms import Pay
 from bflnode.consensus.codec.types import AccountId, Amount
-from bflnode.consensus.economy.division import pay_of
-from bflnode.consensus.economy.history import stored_shapley_values
-from bflnode.consensus.store.tables import TASKS, all_tasks
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.economy.reputation_history import stored_shapley_values
+from bflnode.consensus.economy.round_pay import pay_of
+from bflnode.consensus.state.tables import TASKS, all_tasks
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS
+from bflnode.consensus.state.tree import StateReader
 
 LEFT_OUT = {
     Exclusion.NONE: "void",

@@ -11,9 +11,9 @@ from bflnode.consensus.chain.terms import Screen, screen_of, terms_in_force
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Amount
 from bflnode.consensus.rounds.registration import is_expelled
-from bflnode.consensus.rounds.screening import LEFT_OUT, penalised_positions, verdicts_of
-from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.rounds.screening.verdicts import LEFT_OUT, penalised_positions, verdicts_of
+from bflnode.consensus.state.tables import PARTICIPANTS, all_tasks, participant_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api import learning_types
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import change_settings

@@ -21,7 +21,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import Amount
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.rounds.sums import has_failed
-from bflnode.consensus.store.tables import TASKS, all_tasks, stake_of
+from bflnode.consensus.state.tables import TASKS, all_tasks, stake_of
 from bflnode.fl.data.planted_groups import group_of
 from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.forest import TREES

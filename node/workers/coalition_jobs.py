@@ -1,6 +1,6 @@
 """The valuing of a task's models as jobs for a trainer process: what computing centres, judges and verifiers ask for.
 
-Which losses there are is said in `consensus.economy.contribution`, how one is computed in `fl.aggregate.coalitions`.
+Which losses there are is said in `consensus.economy.shapley`, how one is computed in `fl.aggregate.coalitions`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -10,8 +10,8 @@ from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.consensus.codec.types import BlobId, Hash
-from bflnode.consensus.economy.contribution import Coalition, size_allowances
-from bflnode.consensus.rounds.screening import verdicts_of
+from bflnode.consensus.economy.shapley import Coalition, size_allowances
+from bflnode.consensus.rounds.screening.verdicts import verdicts_of
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.recipes.module_samples import module_samples
 from bflnode.fl.sums.task import SumTask

@@ -17,9 +17,9 @@ from bflnode.consensus.chain.transaction import Fault
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import MAX_INTEGER, MAX_TIME_MS, Hash
 from bflnode.consensus.ledger import genesis_state, validate_block
-from bflnode.consensus.store.snapshot import read_entries, write_entries
-from bflnode.consensus.store.tables import SETTLED, settled_key
-from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.state.snapshot import read_entries, write_entries
+from bflnode.consensus.state.tables import SETTLED, settled_key
+from bflnode.consensus.state.tree import StateTree
 from tests.consensus.harness import Harness, at_phase, learned, opened
 from tests.consensus.setups import OUTSIDER
 

@@ -13,7 +13,7 @@ from bflnode.consensus.codec.keys import SecretKey, signed_message
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import ChainId, Signature
 from bflnode.consensus.ledger import validate_block
-from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.state.tables import current_validators
 from bflnode.consensus.tendermint.votes import HeightVoteSet, votes_in
 from tests.consensus.harness import opened
 

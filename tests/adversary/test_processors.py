@@ -12,7 +12,7 @@ from random import Random
 import numpy as np
 import pytest
 
-from bflnode.consensus.rounds.clustering import centroids, cluster
+from bflnode.consensus.rounds.clustering.spectral import centroids, cluster
 from bflnode.fl.aggregate.robust import RULES, RobustRule
 from bflnode.fl.aggregate.strategies import PAA, PRIOR_ROWS, AggregationRule, Contribution, outputs
 from bflnode.fl.tensors.weights import Tensor

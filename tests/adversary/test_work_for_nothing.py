@@ -12,7 +12,7 @@ from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, ChainId, Signature
-from bflnode.consensus.store.snapshot import PIECE_BYTES, SNAPSHOT_VERSION, Snapshot, verify_file, write_entries
+from bflnode.consensus.state.snapshot import PIECE_BYTES, SNAPSHOT_VERSION, Snapshot, verify_file, write_entries
 from bflnode.fl.aggregate.robust import RULES, RobustRule
 from bflnode.fl.aggregate.strategies import PRIOR_ROWS, AggregationRule, Contribution, outputs
 from bflnode.fl.data.samples import Shard

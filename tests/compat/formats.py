@@ -20,7 +20,7 @@ from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 from bflnode.consensus.chain.transaction import BODIES, FREE_KINDS, ROUND_KINDS
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import FIXED_SIZES, AccountId, AtMost, Between
-from bflnode.consensus.store.tree import Cell, Table
+from bflnode.consensus.state.tree import Cell, Table
 
 from .comparison import changes
 

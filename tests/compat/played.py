@@ -11,7 +11,7 @@ from bflnode.consensus.chain.transaction import Fault, Slot, Transaction
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.ledger import next_deadline_ms
 from bflnode.consensus.rounds.duties import AttestTo, Duty, FetchAndVote, RevealModel, Train
-from bflnode.consensus.store.tables import current_round, current_validators
+from bflnode.consensus.state.tables import current_round, current_validators
 from tests.consensus.harness import Harness, blob
 from tests.consensus.setups import OUTSIDER
 

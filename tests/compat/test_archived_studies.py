@@ -10,9 +10,9 @@ from bflnode.consensus.chain.block import BlockCommit, CommitSignature, VoteKind
 from bflnode.consensus.chain.transaction import Approval, TaskCancel, TaskPublish, Upgrade, sign_transaction
 from bflnode.consensus.governance.upgrade import upgrade_payload
 from bflnode.consensus.ledger import build_block
-from bflnode.consensus.store.archive import ARCHIVING, archived_tasks
-from bflnode.consensus.store.tables import ACCOUNTS, all_tasks, current_validators
-from bflnode.consensus.store.workspace import BlockContext
+from bflnode.consensus.state.archive import ARCHIVING, archived_tasks
+from bflnode.consensus.state.tables import ACCOUNTS, all_tasks, current_validators
+from bflnode.consensus.state.workspace import BlockContext
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.fl.sums.analyses.differencing.serialisation import pin_files
 from bflnode.node.config.home import Home

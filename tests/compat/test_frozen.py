@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION
-from bflnode.consensus.store.tables import SETTLED, settled_key
+from bflnode.consensus.state.tables import SETTLED, settled_key
 from bflnode.node.config.home import Home
 from bflnode.node.experiments.store import open_folder
 from bflnode.node.state.stored_chain import open_store

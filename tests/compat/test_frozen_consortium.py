@@ -10,7 +10,7 @@ import pytest
 
 from bflnode.client import connect
 from bflnode.consensus.chain.edition import LATEST_EDITION
-from bflnode.consensus.store.archive import archived_tasks
+from bflnode.consensus.state.archive import archived_tasks
 from bflnode.node.config.home import Home
 from bflnode.node.state.stored_chain import open_store
 from tests.e2e.network import eventually

@@ -10,8 +10,8 @@ from bflnode.consensus.chain.selection_terms import Report
 from bflnode.consensus.chain.task import Aggregation, Participant, Revealed
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.state_proof import prove
-from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, all_tasks
+from bflnode.consensus.state.state_proof import prove
+from bflnode.consensus.state.tables import ACCOUNTS, SETTLED, all_tasks
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.disclosure.proof_contents import TABLES, items_in, records_within
 from bflnode.node.state.stored_chain import open_store

@@ -7,8 +7,8 @@ from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.transaction import Transaction
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.store.membership import voting_members
-from bflnode.consensus.store.workspace import BlockContext, Workspace
+from bflnode.consensus.state.membership import voting_members
+from bflnode.consensus.state.workspace import BlockContext, Workspace
 from bflnode.consensus.transaction_effects import apply_transaction
 
 from .archives import FROZEN

@@ -14,7 +14,7 @@ from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.ledger import build_block
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.tables import (
     ACCOUNTS,
     PARTICIPANTS,
     SETTLED,
@@ -23,7 +23,7 @@ from bflnode.consensus.store.tables import (
     current_validators,
     settled_key,
 )
-from bflnode.consensus.store.workspace import BlockContext
+from bflnode.consensus.state.workspace import BlockContext
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.config.home import Home
 from bflnode.node.state.outdated_tasks import is_stranded

@@ -11,7 +11,7 @@ import pytest
 
 from bflnode.client import connect
 from bflnode.consensus.chain.edition import LATEST_EDITION
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.config.home import Home
 from bflnode.node.state.results import final_outputs
 from bflnode.node.state.stored_chain import open_store

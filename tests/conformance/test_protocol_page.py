@@ -18,10 +18,10 @@ from bflnode.consensus.chain.screen_records import SumMeasurement
 from bflnode.consensus.chain.task import MAX_ATTEMPTS, Exclusion, Phase, TaskStatus
 from bflnode.consensus.chain.transaction import SumOutcome, TaskCancel, TaskUnseal
 from bflnode.consensus.codec.rejection import Reason
-from bflnode.consensus.rounds import clustering
-from bflnode.consensus.rounds._sum_bounds import vector_verdict
-from bflnode.consensus.rounds.screening import MEDIAN_CLIP_MULTIPLE
-from bflnode.consensus.store.task_tables import Stage
+from bflnode.consensus.rounds.clustering import spectral
+from bflnode.consensus.rounds.screening.sum_bounds import vector_verdict
+from bflnode.consensus.rounds.screening.verdicts import MEDIAN_CLIP_MULTIPLE
+from bflnode.consensus.state.task_tables import Stage
 from bflnode.fl.aggregate.optimiser import Step
 from bflnode.fl.aggregate.registry import ServerOptimiser
 from bflnode.fl.models.task_model import task_model
@@ -46,7 +46,7 @@ from .test_newton_page import page_sensitivity, page_share
 
 def test_clustering_constants_are_the_codes() -> None:
     shown = re.findall(r"^\| `([A-Z_]+)` \| ([\d,]+) \|", PAGE, flags=re.MULTILINE)
-    constants = {name: value for name, value in vars(clustering).items() if name.isupper() and isinstance(value, int)}
+    constants = {name: value for name, value in vars(spectral).items() if name.isupper() and isinstance(value, int)}
     in_prose = {"SIMILARITY_ONE", "FRACTION_ONE", "MAX_MATRIX_CLIENTS"}
 
     assert dict(shown) == {name: f"{value:,}" for name, value in constants.items() if name not in in_prose}

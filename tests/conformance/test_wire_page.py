@@ -25,9 +25,9 @@ from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_INTEGER, TOKEN, AccountId, AtMost, Between, ChainId
 from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.lightclient import verifier as light
-from bflnode.consensus.store import archive, membership, snapshot, state_proof, tables
-from bflnode.consensus.store import task_tables as economy_tables
-from bflnode.consensus.store.tree import Cell, Table
+from bflnode.consensus.state import archive, membership, snapshot, state_proof, tables
+from bflnode.consensus.state import task_tables as economy_tables
+from bflnode.consensus.state.tree import Cell, Table
 from bflnode.fl.data._input_record import ImageTransform, InputRecord
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.tables.encoding import fill_inputs

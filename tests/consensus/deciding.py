@@ -6,7 +6,7 @@ from dataclasses import replace
 from bflnode.consensus.chain.transaction import Action, ActionKind, Approval, Decide, Transaction
 from bflnode.consensus.governance.decisions import decision_payload
 from bflnode.consensus.governance.votes import electorate
-from bflnode.consensus.store.membership import governance
+from bflnode.consensus.state.membership import governance
 from tests.consensus.harness import Harness
 from tests.consensus.setups import make_keys
 

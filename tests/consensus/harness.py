@@ -64,12 +64,12 @@ from bflnode.consensus.ledger import (
 )
 from bflnode.consensus.rounds import duties as owed
 from bflnode.consensus.rounds.aggregation import round_clusters
-from bflnode.consensus.rounds.cluster_choice import choose_clusters, cluster_history, round_history
-from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
+from bflnode.consensus.rounds.clustering.base_models import allowed_clusters
+from bflnode.consensus.rounds.clustering.cluster_count import choose_clusters, cluster_history, round_history
+from bflnode.consensus.rounds.clustering.roster import ResultSource, result_source, round_roster
+from bflnode.consensus.rounds.clustering.spectral import cluster, triangle_from_matrix
 from bflnode.consensus.rounds.duties import Duty, duties
-from bflnode.consensus.rounds.groups.bases import allowed_clusters
-from bflnode.consensus.rounds.groups.roster import ResultSource, result_source, round_roster
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.tables import (
     ACCOUNTS,
     PARTICIPANTS,
     SETTLED,
@@ -84,8 +84,8 @@ from bflnode.consensus.store.tables import (
     settled_key,
     stake_of,
 )
-from bflnode.consensus.store.tree import StateTree
-from bflnode.consensus.store.workspace import BlockContext, Event
+from bflnode.consensus.state.tree import StateTree
+from bflnode.consensus.state.workspace import BlockContext, Event
 from bflnode.consensus.validators.leaders import current_leader
 from tests.consensus.economy.losses import planted_losses
 from tests.consensus.setups import (

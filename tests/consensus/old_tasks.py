@@ -6,8 +6,8 @@ from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.transaction import Approval, SumOutcome, TaskCancel, TaskPublish, Upgrade
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.governance.upgrade import upgrade_payload
-from bflnode.consensus.store.archive import ARCHIVING
-from bflnode.consensus.store.task_tables import MAX_REMEMBERED_TASKS
+from bflnode.consensus.state.archive import ARCHIVING
+from bflnode.consensus.state.task_tables import MAX_REMEMBERED_TASKS
 from tests.consensus.economy.contract_harness import (
     ORDER,
     REQUESTER,

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from bflnode.consensus.chain.terms import LOSS_BYTES
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.contribution import (
+from bflnode.consensus.economy.shapley import (
     MAX_LOSS,
     TOLERANCE,
     Coalition,

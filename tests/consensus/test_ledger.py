@@ -22,8 +22,8 @@ from bflnode.consensus.chain.transaction import Probe, TaskRegister
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import TOKEN, AccountId, BlockId, ChainId, Hash, Signature
 from bflnode.consensus.ledger import assert_supply, check, execute, genesis_state, next_deadline_ms, validate_block
-from bflnode.consensus.store.tables import ACCOUNTS, Account, current_queue, current_validators, previous_validators
-from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.state.tables import ACCOUNTS, Account, current_queue, current_validators, previous_validators
+from bflnode.consensus.state.tree import StateTree
 from tests.consensus.harness import Harness, learned, opened
 from tests.consensus.setups import DEADLINES, OUTSIDER, START_MS, make_keys, make_setup
 

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.task import Phase
-from bflnode.consensus.store.tables import running_rounds
+from bflnode.consensus.state.tables import running_rounds
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.loaders.datasets import save_shard
 from bflnode.fl.models.task_model import task_model

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from bflnode import load_model
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.formatting import percent
 from bflnode.node.state.stored_chain import open_store
 from tests.e2e.manual import missing_samples, run_page

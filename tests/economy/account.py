@@ -10,7 +10,7 @@ from bflnode.consensus.chain.transaction import Body, Slot
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.rounds.duties import Duty, Train, last_part
-from bflnode.consensus.store.tables import TASKS
+from bflnode.consensus.state.tables import TASKS
 from bflnode.fl.data.class_counts import counts_tensor
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.weights import Tensor, Tensors, parse, serialize

@@ -22,8 +22,8 @@ from bflnode.consensus.chain.transaction import (
     TaskValue,
 )
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.economy.contribution import coalitions, packed, unpacked
-from bflnode.consensus.economy.valuation import players
+from bflnode.consensus.economy.shapley import coalitions, packed, unpacked
+from bflnode.consensus.economy.shapley_phases import players
 from bflnode.consensus.rounds.duties import (
     Aggregate,
     AttestTo,
@@ -36,7 +36,7 @@ from bflnode.consensus.rounds.duties import (
     UnsealData,
     ValueModels,
 )
-from bflnode.consensus.store.tables import SETTLED, settled_key
+from bflnode.consensus.state.tables import SETTLED, settled_key
 from bflnode.fl.tensors.arithmetic import STATISTICS
 from bflnode.fl.tensors.weights import Tensor, Tensors
 

@@ -29,11 +29,11 @@ from bflnode.consensus.chain.transaction import (
 )
 from bflnode.consensus.codec.types import TOKEN, BlobId, Hash
 from bflnode.consensus.economy.reputation import POINT, is_barred, reputation_score
-from bflnode.consensus.economy.valuation import valued_rounds
+from bflnode.consensus.economy.shapley_phases import valued_rounds
 from bflnode.consensus.rounds import duties as owed
-from bflnode.consensus.rounds.clustering import cluster, matrix_from_triangle
+from bflnode.consensus.rounds.clustering.spectral import cluster, matrix_from_triangle
 from bflnode.consensus.rounds.duties import Duty, last_part
-from bflnode.consensus.store.workspace import EventKind
+from bflnode.consensus.state.workspace import EventKind
 from bflnode.fl.data.partition import Spread, dirichlet, hold_out, shards_of
 from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.loaders import datasets

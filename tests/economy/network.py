@@ -12,9 +12,9 @@ from bflnode.consensus.chain.genesis import format_genesis
 from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.codec.types import TOKEN, AccountId
 from bflnode.consensus.rounds.duties import ValueModels
-from bflnode.consensus.store.tables import SETTLED, all_tasks
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import SETTLED, all_tasks
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS
+from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.train.local import evaluate

@@ -22,14 +22,14 @@ from bflnode.consensus.lightclient.proof_file import (
     encode_proof,
 )
 from bflnode.consensus.lightclient.verifier import ANY_AGE_MS, Clock, LightChain, Trust, make_light_chain
-from bflnode.consensus.store.snapshot import SNAPSHOT_VERSION, Snapshot, read_state, write_entries
-from bflnode.consensus.store.tables import ACCOUNTS
+from bflnode.consensus.state.snapshot import SNAPSHOT_VERSION, Snapshot, read_state, write_entries
+from bflnode.consensus.state.tables import ACCOUNTS
 from bflnode.node.p2p.address_book import AddressBook
 from bflnode.node.p2p.local_discovery import announced_addresses
 from bflnode.node.p2p.messages import LightChainRequest, SnapshotOffers, SnapshotsRequest
 from bflnode.node.p2p.network import PeerId
 from bflnode.node.p2p.protection.bans import Bans
-from bflnode.storage.archive import ArchivedBlock, ArchiveHead, ArchiveReader, ArchiveWriter
+from bflnode.storage.chain_export import ArchivedBlock, ArchiveHead, ArchiveReader, ArchiveWriter
 from bflnode.storage.errors import StorageError
 from tests.consensus.lightclient.test_proof_file import NOBODY, HarnessHeaders, balance_claim, model_claim
 from tests.fuzz.rule import Target, require_readable

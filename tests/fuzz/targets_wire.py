@@ -27,8 +27,8 @@ from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_MANIFEST_BYTES, BlobMa
 from bflnode.consensus.codec.encoding import decode, encode
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Rejection
-from bflnode.consensus.rounds.clustering import centroids, cluster, matrix_from_triangle, triangle_from_matrix
-from bflnode.consensus.store.state_proof import MAX_PROOF_BYTES, StateProof, prove, verify_proof
+from bflnode.consensus.rounds.clustering.spectral import centroids, cluster, matrix_from_triangle, triangle_from_matrix
+from bflnode.consensus.state.state_proof import MAX_PROOF_BYTES, StateProof, prove, verify_proof
 from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, ConsensusStatus, RoundStatus, Step, Tally
 from bflnode.fl.tensors.compression import DecodedModel, encoded, update_format
 from bflnode.fl.tensors.weights import InvalidWeights, Tensor, parse, read_table, serialize, table_of

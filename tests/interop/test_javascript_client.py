@@ -19,7 +19,7 @@ from bflnode.consensus.chain.transaction import AdmitBody, Transfer
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.consensus.store.tables import ACCOUNTS
+from bflnode.consensus.state.tables import ACCOUNTS
 from bflnode.node.founding.admission import sign_credential
 from bflnode.node.p2p.messages import BLOCKS, CHUNKS, HELLO, PUSHES
 from bflnode.node.runtime.node import Node

@@ -13,7 +13,7 @@ from bflnode.consensus.chain.transaction import Evidence, Transaction, Transfer,
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Premature
 from bflnode.consensus.codec.types import TOKEN, Hash
-from bflnode.consensus.store.tables import ACCOUNTS
+from bflnode.consensus.state.tables import ACCOUNTS
 from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, ConsensusStatus
 from bflnode.node.bft.callbacks import DriverCallbacks
 from bflnode.node.bft.driver import ConsensusDriver, MessageReceived, StatusReceived

@@ -41,10 +41,10 @@ from bflnode.consensus.chain.transaction import (
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import TOKEN, AccountId, BlobId, Hash
 from bflnode.consensus.ledger import build_block, validate_block
-from bflnode.consensus.rounds.clustering import cluster, matrix_from_triangle
-from bflnode.consensus.store.tables import ACCOUNTS, all_tasks, current_round
-from bflnode.consensus.store.tree import Changes
-from bflnode.consensus.store.workspace import BlockContext
+from bflnode.consensus.rounds.clustering.spectral import cluster, matrix_from_triangle
+from bflnode.consensus.state.tables import ACCOUNTS, all_tasks, current_round
+from bflnode.consensus.state.tree import Changes
+from bflnode.consensus.state.workspace import BlockContext
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.fl.aggregate.prototypes import (
     choose_probe,

@@ -19,7 +19,7 @@ from bflnode.consensus.chain.task import LearningRound, SettledClient, SettledRo
 from bflnode.consensus.chain.transaction import Approval, Body, Transaction, Upgrade, sign_transaction
 from bflnode.consensus.codec.types import AccountId, TransactionId
 from bflnode.consensus.governance.upgrade import upgrade_payload
-from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, all_tasks, current_round
+from bflnode.consensus.state.tables import ACCOUNTS, SETTLED, TASKS, all_tasks, current_round
 from bflnode.node import clock as node_clock
 from bflnode.node.api.pending.wait import wait_for_work
 from bflnode.node.api.pending.work import ALL_WORK, PERSONALISATION

@@ -14,11 +14,11 @@ from bflnode.consensus.chain.task import LearningRound, SettledRound
 from bflnode.consensus.chain.terms import Screen, Terms, seal_of
 from bflnode.consensus.chain.transaction import AggregateBody, TaskJudge, TaskUnseal, TaskValue
 from bflnode.consensus.codec.types import Hash
-from bflnode.consensus.economy.contribution import coalitions, is_complete, packed, unpacked
-from bflnode.consensus.economy.valuation import players, valued_rounds
-from bflnode.consensus.rounds.clustering import cluster, matrix_from_triangle
-from bflnode.consensus.store.tables import all_tasks
-from bflnode.consensus.store.task_tables import VALUATIONS
+from bflnode.consensus.economy.shapley import coalitions, is_complete, packed, unpacked
+from bflnode.consensus.economy.shapley_phases import players, valued_rounds
+from bflnode.consensus.rounds.clustering.spectral import cluster, matrix_from_triangle
+from bflnode.consensus.state.tables import all_tasks
+from bflnode.consensus.state.task_tables import VALUATIONS
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.node.keys.sealing import seal
 from bflnode.node.workers.aggregation_jobs import AggregationFiles, aggregate_job

@@ -24,14 +24,14 @@ from bflnode.consensus.chain.terms import NO_BLOB, Election, Pay, Screen, Terms,
 from bflnode.consensus.chain.transaction import AggregateBody, Body, Fault, SumOutcome
 from bflnode.consensus.codec.types import TOKEN, AccountId, BlobId
 from bflnode.consensus.rounds.aggregation import round_clusters
-from bflnode.consensus.rounds.cluster_choice import round_history
-from bflnode.consensus.rounds.clustering import SIMILARITY_ONE, triangle_from_matrix
-from bflnode.consensus.rounds.groups.bases import allowed_clusters, offered_bases
-from bflnode.consensus.rounds.groups.roster import result_source, round_roster
-from bflnode.consensus.rounds.label_check import takes_label_reports
-from bflnode.consensus.rounds.screening import MIN_SITES, claimed_verdicts
+from bflnode.consensus.rounds.clustering.base_models import allowed_clusters, offered_bases
+from bflnode.consensus.rounds.clustering.cluster_count import round_history
+from bflnode.consensus.rounds.clustering.roster import result_source, round_roster
+from bflnode.consensus.rounds.clustering.spectral import SIMILARITY_ONE, triangle_from_matrix
+from bflnode.consensus.rounds.screening.label_check import takes_label_reports
+from bflnode.consensus.rounds.screening.verdicts import MIN_SITES, claimed_verdicts
 from bflnode.consensus.rounds.sums import sum_outputs
-from bflnode.consensus.store.tables import TASKS
+from bflnode.consensus.state.tables import TASKS
 from tests.consensus.economy.contract_harness import TERMS, VALUED_TERMS
 from tests.consensus.harness import Harness, bits, blob, similarity
 from tests.consensus.rounds.test_sum_bounds import HUGE, POSSIBLE

@@ -15,13 +15,13 @@ from bflnode.consensus.chain.task import Exclusion, SettledRound, TaskStatus
 from bflnode.consensus.chain.terms import Election, Pay
 from bflnode.consensus.chain.transaction import TaskAccept, TaskCancel, TaskPublish
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.consensus.economy.audit import due_round, due_values, first_wrong, stated_round, stated_values
-from bflnode.consensus.economy.history import noted_tasks, steps
+from bflnode.consensus.economy.payout_check import due_round, due_values, first_wrong, stated_round, stated_values
 from bflnode.consensus.economy.reputation import present_entry
+from bflnode.consensus.economy.reputation_history import noted_tasks, steps
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.consensus.store.supply import money
-from bflnode.consensus.store.tables import SETTLED, TASKS, running_rounds
-from bflnode.consensus.store.task_tables import VALUATIONS
+from bflnode.consensus.state.supply import money
+from bflnode.consensus.state.tables import SETTLED, TASKS, running_rounds
+from bflnode.consensus.state.task_tables import VALUATIONS
 from bflnode.node.audit.payouts import account_for
 from tests.consensus.economy.contract_harness import ORDER, TERMS, VALUED_TERMS, network, value_answers
 from tests.consensus.harness import Harness, blob

@@ -20,12 +20,12 @@ from bflnode.consensus.chain.task import MAX_ATTEMPTS, Exclusion, Phase, Task, T
 from bflnode.consensus.chain.terms import training_version
 from bflnode.consensus.chain.transaction import AggregateBody, Fault, Transaction
 from bflnode.consensus.codec.types import TOKEN, AccountId
-from bflnode.consensus.economy.audit import due_round, due_values, first_wrong, stated_round, stated_values
+from bflnode.consensus.economy.payout_check import due_round, due_values, first_wrong, stated_round, stated_values
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.governance.votes import decision_votes
 from bflnode.consensus.ledger import assert_supply, next_deadline_ms
-from bflnode.consensus.store.membership import PREDECESSORS, REMOVED, current_key, governance, is_removed
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.membership import PREDECESSORS, REMOVED, current_key, governance, is_removed
+from bflnode.consensus.state.tables import (
     ACCOUNTS,
     NEXT_RELEASE,
     PARTICIPANTS,
@@ -38,7 +38,7 @@ from bflnode.consensus.store.tables import (
     current_validators,
     round_of,
 )
-from bflnode.consensus.store.task_tables import VALUATIONS, Stage
+from bflnode.consensus.state.task_tables import VALUATIONS, Stage
 from bflnode.consensus.validators.staking import is_eligible
 from tests.compat.played import Actors
 from tests.consensus.harness import Harness, blob

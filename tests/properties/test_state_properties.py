@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.consensus.store.tree import StateTree, StateView
+from bflnode.consensus.state.tree import StateTree, StateView
 
 KEYS = st.binary(max_size=3).map(lambda key: key.replace(b"\x00", b"\xff"))
 VALUES = st.none() | st.binary(max_size=4)

@@ -20,7 +20,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from bflnode.consensus.chain.block import NIL, VoteKind, sign_vote
 from bflnode.consensus.chain.task import Phase, TaskStatus
-from bflnode.consensus.store.tables import ACCOUNTS, all_tasks
+from bflnode.consensus.state.tables import ACCOUNTS, all_tasks
 from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
 from bflnode.node.config.home import Home
 from bflnode.node.p2p.messages import VOTES

@@ -8,7 +8,7 @@ from statistics import median
 import trio
 
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from tests.node.nodes import by_command, running, small_network, until, until_done
 
 from .alerts import training_process

@@ -5,7 +5,7 @@ from typing import Any
 
 from bflnode.consensus.chain.block import VoteKind
 from bflnode.consensus.codec.types import AccountId, BlockId, Hash, TransactionId
-from bflnode.consensus.store.tables import ACCOUNTS
+from bflnode.consensus.state.tables import ACCOUNTS
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.config.home import Home
 from bflnode.node.testnets.folder import Testnet

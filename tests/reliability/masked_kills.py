@@ -13,7 +13,7 @@ import numpy as np
 from safetensors.numpy import load, load_file
 
 from bflnode.consensus.chain.specification import Weighting
-from bflnode.consensus.store.tables import SETTLED, all_tasks, running_rounds
+from bflnode.consensus.state.tables import SETTLED, all_tasks, running_rounds
 from bflnode.node import daemon
 from bflnode.node.config.home import Home
 from bflnode.node.duties.runner import DutyRunner

@@ -18,7 +18,7 @@ import pytest
 
 from bflnode.consensus.chain.block import VoteKind
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.state.tree import StateTree
 from bflnode.consensus.tendermint.messages import SignVote
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore

@@ -16,9 +16,9 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.governance.decisions import decision_payload, stakes_after
 from bflnode.consensus.governance.votes import electorate
-from bflnode.consensus.store.membership import DECISIONS, REMOVED, governance
-from bflnode.consensus.store.supply import money
-from bflnode.consensus.store.tables import ACCOUNTS, TASKS, all_tasks, current_validators, running_rounds
+from bflnode.consensus.state.membership import DECISIONS, REMOVED, governance
+from bflnode.consensus.state.supply import money
+from bflnode.consensus.state.tables import ACCOUNTS, TASKS, all_tasks, current_validators, running_rounds
 
 from .disk import simulated_system
 from .schedule import Schedule, Style, check_times, draw_setting, report_of

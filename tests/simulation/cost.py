@@ -13,7 +13,7 @@ from bflnode.consensus.chain.block import ProposalMessage, Vote
 from bflnode.consensus.chain.genesis import default_deadlines, default_parameters
 from bflnode.consensus.chain.transaction import Available, Transaction
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.tables import SETTLED
+from bflnode.consensus.state.tables import SETTLED
 from bflnode.consensus.tendermint.collection import COLLECTED_FROM
 from bflnode.fl.models.architectures import architecture
 from bflnode.node.bft.batching import COMPANY_S

@@ -38,10 +38,10 @@ from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.rounds import duties as owed
-from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
+from bflnode.consensus.rounds.clustering.spectral import cluster, triangle_from_matrix
 from bflnode.consensus.rounds.duties import Duty, OfferedModel, duties
-from bflnode.consensus.store.tables import ACCOUNTS, has_terms
-from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.state.tables import ACCOUNTS, has_terms
+from bflnode.consensus.state.tree import StateTree
 
 from .simulated_chain import MODEL_BYTES
 

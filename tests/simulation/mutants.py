@@ -17,7 +17,7 @@ from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.rounds import phases as learning_round
 from bflnode.consensus.rounds.copies import Repeats
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.workspace import Workspace
 from bflnode.consensus.tendermint.machine import Machine
 from bflnode.consensus.tendermint.votes import Added, HeightVoteSet
 from bflnode.storage import signer_wal

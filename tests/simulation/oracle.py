@@ -28,8 +28,8 @@ from bflnode.consensus.chain.task import LearningRound, SettledRound, TaskStatus
 from bflnode.consensus.chain.transaction import Decide, Evidence, Fault
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlockId
-from bflnode.consensus.store.membership import is_removed
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.membership import is_removed
+from bflnode.consensus.state.tables import (
     SETTLED,
     all_tasks,
     current_validators,
@@ -37,7 +37,7 @@ from bflnode.consensus.store.tables import (
     round_of,
     stake_of,
 )
-from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.state.tree import StateTree
 from bflnode.consensus.tendermint.messages import Step
 
 from .learner import FALSE_OUTPUT

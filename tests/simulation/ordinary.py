@@ -18,7 +18,7 @@ from bflnode.consensus.chain.task import Exclusion, SettledRound, TaskStatus
 from bflnode.consensus.chain.transaction import MAX_SAMPLES, Transfer, sign_transaction
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import TOKEN, AccountId, TransactionId
-from bflnode.consensus.store.tables import SETTLED, all_tasks, stake_of
+from bflnode.consensus.state.tables import SETTLED, all_tasks, stake_of
 
 from .disk import simulated_system
 from .network import Weather

@@ -27,9 +27,9 @@ from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.economy import scheduling
 from bflnode.consensus.governance.decisions import decision_payload, stakes_after
 from bflnode.consensus.rounds import archiving
-from bflnode.consensus.store.archive import ARCHIVING
-from bflnode.consensus.store.membership import governance, is_bonding_closed, voting_members
-from bflnode.consensus.store.tables import ACCOUNTS, STAKES, all_tasks
+from bflnode.consensus.state.archive import ARCHIVING
+from bflnode.consensus.state.membership import governance, is_bonding_closed, voting_members
+from bflnode.consensus.state.tables import ACCOUNTS, STAKES, all_tasks
 
 from .consortium import END_MS, ConsortiumSchedule, draw_tasks
 from .disk import simulated_system

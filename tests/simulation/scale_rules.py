@@ -8,9 +8,9 @@ from pathlib import Path
 from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.chain.transaction import ActionKind, Decide
 from bflnode.consensus.rounds.archiving import summary_of
-from bflnode.consensus.store.archive import ARCHIVING, SUMMARIES, History, archive_root
-from bflnode.consensus.store.membership import is_bonding_closed, voting_members
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.archive import ARCHIVING, SUMMARIES, History, archive_root
+from bflnode.consensus.state.membership import is_bonding_closed, voting_members
+from bflnode.consensus.state.tables import (
     ACCOUNTS,
     MODELS,
     SETTLED,
@@ -20,8 +20,8 @@ from bflnode.consensus.store.tables import (
     running_rounds,
     stake_of,
 )
-from bflnode.consensus.store.task_tables import OPEN_TASKS
-from bflnode.consensus.store.workspace import EventKind
+from bflnode.consensus.state.task_tables import OPEN_TASKS
+from bflnode.consensus.state.workspace import EventKind
 from bflnode.storage.frozen_state import STATE
 from bflnode.storage.task_archives import TaskArchives
 

@@ -27,9 +27,9 @@ from bflnode.consensus.chain.transaction import Transaction
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import TOKEN, AccountId, BlobId, ChainId, Hash, TransactionId
-from bflnode.consensus.store.tables import current_validators
-from bflnode.consensus.store.tree import StateTree
-from bflnode.consensus.store.workspace import BlockContext
+from bflnode.consensus.state.tables import current_validators
+from bflnode.consensus.state.tree import StateTree
+from bflnode.consensus.state.workspace import BlockContext
 from bflnode.consensus.validators.leaders import current_leader
 
 from .violations import InvalidDecisionError

@@ -15,7 +15,7 @@ from bflnode.consensus.chain.finality import verify_final
 from bflnode.consensus.chain.transaction import Evidence, Transaction, sign_transaction
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.tables import current_attendance, previous_validators
+from bflnode.consensus.state.tables import current_attendance, previous_validators
 from bflnode.consensus.tendermint.block_time import BlockClock
 from bflnode.consensus.tendermint.collection import first_receivers
 from bflnode.consensus.tendermint.machine import Machine

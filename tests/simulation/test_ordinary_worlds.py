@@ -14,7 +14,7 @@ import pytest
 from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, ProposalMessage
 from bflnode.consensus.chain.genesis import default_parameters
 from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_transaction
-from bflnode.consensus.store.tables import current_attendance, stake_of
+from bflnode.consensus.state.tables import current_attendance, stake_of
 
 from . import simulated_node
 from .network import Message

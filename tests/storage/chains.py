@@ -20,8 +20,8 @@ from bflnode.consensus.chain.genesis import Genesis, GenesisAccount, Mode, defau
 from bflnode.consensus.chain.transaction import Transfer, sign_transaction
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import Hash
-from bflnode.consensus.store.tables import ACCOUNTS, Account
-from bflnode.consensus.store.tree import Changes, StateTree, StateView
+from bflnode.consensus.state.tables import ACCOUNTS, Account
+from bflnode.consensus.state.tree import Changes, StateTree, StateView
 from bflnode.storage.chain_store import ChainStore
 
 ALICE, BOB = sorted((SecretKey(bytes([1]) * 32), SecretKey(bytes([2]) * 32)), key=lambda key: key.account)

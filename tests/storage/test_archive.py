@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bflnode.consensus.chain.block import MAX_BLOCK_BYTES
-from bflnode.storage.archive import (
+from bflnode.storage.chain_export import (
     HEAD,
     MAGIC,
     ArchivedBlock,

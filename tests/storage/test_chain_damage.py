@@ -10,7 +10,7 @@ from pathlib import Path
 import plyvel
 import pytest
 
-from bflnode.consensus.store.tables import ACCOUNTS, Account
+from bflnode.consensus.state.tables import ACCOUNTS, Account
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore, StorageError
 from tests.storage.chains import ALICE, BOB, GENESIS, change_value, extend

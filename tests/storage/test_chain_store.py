@@ -11,8 +11,8 @@ from bflnode.consensus.chain.block import BlockCommit, Validator
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.codec.types import AccountId, BlockId, Hash, TransactionId
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.store.tables import ACCOUNTS, PREVIOUS_VALIDATORS, VALIDATORS, Validators
-from bflnode.consensus.store.tree import StateView
+from bflnode.consensus.state.tables import ACCOUNTS, PREVIOUS_VALIDATORS, VALIDATORS, Validators
+from bflnode.consensus.state.tree import StateView
 from bflnode.storage.chain_store import BalanceChange, ChainStore, StoredTransaction, Tip
 from bflnode.storage.errors import CorruptStore, InUseError, MissingError, StorageError
 from tests.storage.chains import ALICE, BOB, GENESIS, change_value, extend, transfer_block

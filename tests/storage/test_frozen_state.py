@@ -1,6 +1,6 @@
 import pytest
 
-from bflnode.consensus.store.tables import ACCOUNTS
+from bflnode.consensus.state.tables import ACCOUNTS
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError
 from tests.storage.chains import BOB, extend

@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bflnode import storage
-from bflnode.storage._scan import scan_backwards, scan_prefix, scan_range
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore
+from bflnode.storage.scan import scan_backwards, scan_prefix, scan_range
 from tests.storage.chains import ALICE, GENESIS, extend
 
 KEYS = st.lists(st.sampled_from([0, 1, 254, 255]), max_size=3).map(bytes)

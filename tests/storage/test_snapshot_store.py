@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.chain.block import BlockCommit, Header
-from bflnode.consensus.store.snapshot import read_state
-from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.state.snapshot import read_state
+from bflnode.consensus.state.tree import StateTree
 from bflnode.storage.errors import StorageError
 from bflnode.storage.snapshot_store import SnapshotStore
 from tests.consensus.harness import Harness

@@ -19,8 +19,8 @@ from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.ledger import build_block
 from bflnode.consensus.rounds.duties import Duty, Train
-from bflnode.consensus.store.tables import PARTICIPANTS
-from bflnode.consensus.store.workspace import BlockContext
+from bflnode.consensus.state.tables import PARTICIPANTS
+from bflnode.consensus.state.workspace import BlockContext
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.fl.data.manifest import Preprocessing
 from bflnode.fl.data.samples import Shard

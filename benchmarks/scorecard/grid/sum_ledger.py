@@ -23,8 +23,8 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.ledger import build_block
 from bflnode.consensus.rounds.duties import Duty, MaskUpdate, Train
 from bflnode.consensus.rounds.sums import sum_outputs
-from bflnode.consensus.store.tables import TASKS, current_round
-from bflnode.consensus.store.workspace import BlockContext
+from bflnode.consensus.state.tables import TASKS, current_round
+from bflnode.consensus.state.workspace import BlockContext
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.experiments.chain import ChainSetup, Offer, Registration, VirtualChain
 

@@ -12,7 +12,7 @@ from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.screen_records import ScreenedUpdate, SumMeasurement
 from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.chain.transaction import SumOutcome
-from bflnode.consensus.rounds._sum_bounds import judge_sums
+from bflnode.consensus.rounds.screening.sum_bounds import judge_sums
 from bflnode.fl.data.manifest import Preprocessing, TaskManifest
 from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.data.splitting import unit_count

@@ -227,7 +227,7 @@ def _require_settings(loaded: "Testnet", values: Mapping[str, Any]) -> None:
 
 def _genesis_settings(loaded: "Testnet") -> dict[str, Any]:
     from bflnode.consensus.chain.terms import Election
-    from bflnode.consensus.economy.division import pay_of
+    from bflnode.consensus.economy.round_pay import pay_of
     from bflnode.node.workers.aggregation_jobs import choice_name
 
     task = loaded.homes[0].load_genesis().tasks[0]

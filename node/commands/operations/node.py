@@ -543,7 +543,7 @@ def _with_known_names(text: str, home: "Home") -> str:
 def _how_to_start(home: "Home") -> str:
     """What to do where no node runs. One that stopped since its disk was full could write no line about it."""
     from bflnode.node.runtime.health import NEARLY_FULL_BYTES
-    from bflnode.storage._free_space import free_bytes
+    from bflnode.storage.errors import free_bytes
 
     if (free := free_bytes(home.root)) >= NEARLY_FULL_BYTES:
         return home.how_to_start

@@ -121,7 +121,7 @@ def chain_import(file: Path, home: "Home", as_json: bool) -> None:
     """
     from bflnode.node.state.stored_chain import open_store, stopped
     from bflnode.node.sync.chain_transfer import ImportFaultError, import_chain, open_archive
-    from bflnode.storage.archive import MalformedArchiveError
+    from bflnode.storage.chain_export import MalformedArchiveError
 
     with stopped(home), open_archive(file) as archive, open_store(home, may_refill=True) as store:
         started_s = time.monotonic()

@@ -74,7 +74,7 @@ def evidence_extract(file: Path, is_sent: bool, home: "Home", as_json: bool) -> 
 def _known(reader: "Reader", height: int) -> tuple["SignedHeader", "ValidatorSet"] | None:
     """The real block of a height, with those who signed it."""
     from bflnode.consensus.lightclient.verifier import SignedHeader, set_of
-    from bflnode.consensus.store.tables import Validators
+    from bflnode.consensus.state.tables import Validators
 
     found = reader.commit(height=height)
     if found is None:

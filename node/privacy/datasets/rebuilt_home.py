@@ -19,8 +19,8 @@ from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.consensus.store.membership import governance, lineage
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import governance, lineage
+from bflnode.consensus.state.tree import StateReader
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.node.privacy.context import GateContext, TaskView

@@ -28,9 +28,9 @@ from bflnode.consensus.lightclient.proof_file import (
     TransactionClaim,
     decode_proof,
 )
-from bflnode.consensus.store import archive, tables, task_tables
-from bflnode.consensus.store.state_proof import EntryProof
-from bflnode.consensus.store.tree import Table
+from bflnode.consensus.state import archive, tables, task_tables
+from bflnode.consensus.state.state_proof import EntryProof
+from bflnode.consensus.state.tree import Table
 from bflnode.node.api.learning_types import Disclosure
 
 from .on_chain import ANALYSIS_RESULT, ITEMS, Item, disclosure

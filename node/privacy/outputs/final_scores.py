@@ -17,10 +17,10 @@ from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.rounds.duties import last_part
 from bflnode.consensus.rounds.registration import newcomers_base
-from bflnode.consensus.store.archive import SUMMARIES
-from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.archive import SUMMARIES
+from bflnode.consensus.state.membership import lineage
+from bflnode.consensus.state.tables import PARTICIPANTS, participant_key
+from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SHARED

@@ -9,7 +9,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import Hash
-from bflnode.consensus.rounds.groups.bases import FIRST_EXCLUSION_ROUND
+from bflnode.consensus.rounds.clustering.base_models import FIRST_EXCLUSION_ROUND
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.clock import now_ms
 from bflnode.node.config.dataset_names import FIRST

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from bflnode.consensus.economy._successor import successor_id
+from bflnode.consensus.economy.repetition import successor_id
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.views.derivation import NotDerivableError
 from bflnode.node.api._dataset_choice import FIRST_ALLOWED, NAMED, ONLY_ALLOWED, TASK_NAME, ChoiceFacts

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from bflnode.consensus.chain.terms import Screen, screen_of
-from bflnode.consensus.rounds._sum_bounds import max_persons
+from bflnode.consensus.rounds.screening.sum_bounds import max_persons
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import summary

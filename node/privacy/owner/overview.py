@@ -4,10 +4,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 from math import floor
 
-from bflnode.consensus.chain._dropped import is_dropped
+from bflnode.consensus.chain.task import is_dropped
 from bflnode.consensus.chain.terms import NO_BLOB, selection_of
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.economy.payment import net_round_pay
+from bflnode.consensus.economy.shapley_pay import net_round_pay
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.dp.accounting import delta_for, epsilon_at, right_picks
 from bflnode.fl.models.architectures import UnknownArchitecture

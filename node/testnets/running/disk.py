@@ -9,8 +9,8 @@ from bflnode.node.runtime.health import NEARLY_FULL_BYTES
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.sizing import footprint
 from bflnode.node.testnets.folder import Testnet
-from bflnode.storage._free_space import UNLIMITED_BYTES, free_bytes
 from bflnode.storage.blob_links import can_link
+from bflnode.storage.errors import UNLIMITED_BYTES, free_bytes
 
 _log = logging.getLogger(__name__)
 

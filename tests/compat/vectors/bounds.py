@@ -10,8 +10,8 @@ import numpy as np
 from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext, SumMeasurement
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.chain.transaction import SumOutcome
-from bflnode.consensus.rounds._sum_bounds import judge_sums
-from bflnode.consensus.rounds.screening import screen_updates
+from bflnode.consensus.rounds.screening.sum_bounds import judge_sums
+from bflnode.consensus.rounds.screening.verdicts import screen_updates
 from bflnode.fl.sums._screen import measure
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.methods import engine_for

@@ -19,7 +19,7 @@ import numpy as np
 from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.selection_terms import Report, SelectionTerms
 from bflnode.consensus.chain.specification import AggregationFunctionId, Weighting
-from bflnode.consensus.rounds.clustering import centroids, cluster, matrix_from_triangle
+from bflnode.consensus.rounds.clustering.spectral import centroids, cluster, matrix_from_triangle
 from bflnode.fl.aggregate.optimiser import SECOND, Step
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRATEGIES
@@ -428,7 +428,7 @@ def coalitions(folder: Path) -> Iterator[int]:
 
 def allowances(_folder: Path) -> Iterator[bytes]:
     """Size allowances for odd and even numbers of clients."""
-    from bflnode.consensus.economy.contribution import size_allowances
+    from bflnode.consensus.economy.shapley import size_allowances
 
     for samples in ((7,), (1, 3), (3000, 1000, 310, 300, 100), (5, 99, 100, 101, 399, 401)):
         yield repr(size_allowances(replace(TERMS, has_size_allowance=True), samples)).encode()

@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from bflnode.consensus.chain.specification import StrategyId
-from bflnode.consensus.rounds.cluster_choice import cluster_history
+from bflnode.consensus.rounds.clustering.cluster_count import cluster_history
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.rounds import test_group_bases, test_kept_clusters
 

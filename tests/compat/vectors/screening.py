@@ -9,9 +9,9 @@ import numpy as np
 from bflnode.consensus.chain.label_grades import label_verdicts
 from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext
 from bflnode.consensus.chain.terms import NO_BLOB
-from bflnode.consensus.rounds.cluster_choice import choose_clusters
-from bflnode.consensus.rounds.screening import screen_updates
-from bflnode.consensus.store.task_tables import ClusterHistory
+from bflnode.consensus.rounds.clustering.cluster_count import choose_clusters
+from bflnode.consensus.rounds.screening.verdicts import screen_updates
+from bflnode.consensus.state.task_tables import ClusterHistory
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.rounds.test_opposition import play
 

@@ -1,7 +1,7 @@
 """A participant is dropped only for three missed rounds in a row."""
 
-from bflnode.consensus.chain._dropped import is_dropped
-from bflnode.consensus.store.workspace import EventKind
+from bflnode.consensus.chain.task import is_dropped
+from bflnode.consensus.state.workspace import EventKind
 from tests.consensus.economy.contract_harness import TERMS, ordered
 from tests.consensus.rounds.test_screening import FAULTY, FOUR, play
 

@@ -12,7 +12,7 @@ from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.economy.scheduling import task_index
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from tests.consensus.economy.contract_harness import ORDER, REQUESTER, TERMS, cancel, network, publish
 from tests.consensus.governance.test_upgrade import signed
 from tests.consensus.harness import Harness

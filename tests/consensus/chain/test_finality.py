@@ -7,7 +7,7 @@ from bflnode.consensus.chain.finality import verify_final
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import ChainId
-from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.state.tables import current_validators
 from tests.consensus.harness import Harness
 
 HARNESS = Harness()

@@ -7,7 +7,7 @@ from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.chain.task import MAX_CLASS_BITMAP_BYTES, Exclusion, Phase, class_bitmap, held_classes
 from bflnode.consensus.codec.types import MAX_CLASSES
 from bflnode.consensus.rounds.registration import newcomers_base
-from bflnode.consensus.store.tables import MODELS, PARTICIPANTS, participant_key
+from bflnode.consensus.state.tables import MODELS, PARTICIPANTS, participant_key
 from tests.consensus.harness import Harness
 
 

@@ -15,8 +15,8 @@ from bflnode.consensus.chain.transaction import (
     Transaction,
 )
 from bflnode.consensus.codec.types import TOKEN, BlobId, Hash
-from bflnode.consensus.store.tables import current_round
-from bflnode.consensus.store.task_tables import VALUATIONS, ShapleyEvaluation, Stage
+from bflnode.consensus.state.tables import current_round
+from bflnode.consensus.state.task_tables import VALUATIONS, ShapleyEvaluation, Stage
 from tests.consensus.harness import Harness
 from tests.consensus.setups import DEADLINES, SPECIFICATION
 

@@ -18,9 +18,9 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import AccountId, Hash, TransactionId
 from bflnode.consensus.economy.scheduling import enter_task
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
-from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.store.workspace import BlockContext, Workspace
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
+from bflnode.consensus.state.tree import StateReader
+from bflnode.consensus.state.workspace import BlockContext, Workspace
 from tests.consensus.harness import blob
 from tests.consensus.setups import MODEL_BYTES, START_MS, Setup, make_keys, make_setup
 

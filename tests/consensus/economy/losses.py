@@ -5,9 +5,9 @@ from collections.abc import Mapping
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.chain.terms import LOSS_BYTES
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.economy.contribution import coalitions, packed
-from bflnode.consensus.economy.valuation import players, valued_rounds
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.economy.shapley import coalitions, packed
+from bflnode.consensus.economy.shapley_phases import players, valued_rounds
+from bflnode.consensus.state.tree import StateReader
 
 
 def planted_losses(reader: StateReader, task: Task, gains: Mapping[AccountId, int]) -> bytes:

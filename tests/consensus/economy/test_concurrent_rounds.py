@@ -10,8 +10,8 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.ledger import next_deadline_ms
 from bflnode.consensus.rounds.publication import PUBLISHING_PRICE
-from bflnode.consensus.store.supply import money
-from bflnode.consensus.store.tables import ACCOUNTS, OFFENCES, running_rounds
+from bflnode.consensus.state.supply import money
+from bflnode.consensus.state.tables import ACCOUNTS, OFFENCES, running_rounds
 from tests.consensus.economy.test_scheduling import FIRST, SECOND, order
 from tests.consensus.harness import Harness, opened
 from tests.consensus.setups import DEADLINES, SPECIFICATION, Setup

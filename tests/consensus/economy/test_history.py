@@ -8,11 +8,11 @@ from hypothesis import strategies as st
 
 from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.codec.types import Hash, TransactionId
-from bflnode.consensus.economy.history import entry_behind, noted_tasks, steps
 from bflnode.consensus.economy.reputation import TaskConduct, note_task, present_entry, reputation_score
+from bflnode.consensus.economy.reputation_history import entry_behind, noted_tasks, steps
 from bflnode.consensus.economy.scheduling import leave_task
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, ShapleyValue, Stage
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, ShapleyValue, Stage
+from bflnode.consensus.state.workspace import Workspace
 
 from .contract_harness import VALUED_TERMS, ordered
 from .ended import make_work, put_ended

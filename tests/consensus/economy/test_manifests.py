@@ -12,7 +12,7 @@ from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.duties import AcceptTask, duties
-from bflnode.consensus.store.tables import round_of
+from bflnode.consensus.state.tables import round_of
 from bflnode.fl.data.manifest import recipe_architecture
 from tests.consensus.economy.contract_harness import (
     ORDER,

@@ -8,7 +8,13 @@ from hypothesis import strategies as st
 
 from bflnode.consensus.chain.terms import BFLN_TERMS, WHOLE, Pay, Terms
 from bflnode.consensus.codec.types import MAX_INTEGER
-from bflnode.consensus.economy.payment import FinalPayment, fallback_pay, final_payment, in_proportion, round_payment
+from bflnode.consensus.economy.shapley_pay import (
+    FinalPayment,
+    fallback_pay,
+    final_payment,
+    in_proportion,
+    round_payment,
+)
 
 SPLIT = replace(BFLN_TERMS, pay=Pay.SHAPLEY, value=6_500, reputation=2_500, aggregator=500, centre=500)
 

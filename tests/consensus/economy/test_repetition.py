@@ -11,8 +11,8 @@ from bflnode.consensus.chain.terms import BFLN_TERMS, terms_in_force, training_v
 from bflnode.consensus.chain.transaction import TaskCancel
 from bflnode.consensus.economy.reputation import reputation_score
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.consensus.store.membership import pool_amount
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.membership import pool_amount
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.queries.references import find_task
 from bflnode.node.state.retention import Retention

@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.reputation import is_barred, note_task, reputation_score
-from bflnode.consensus.store.task_tables import MAX_GOOD, REQUESTERS
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.task_tables import MAX_GOOD, REQUESTERS
+from bflnode.consensus.state.workspace import Workspace
 
 from .ended import make_work, put_ended
 

@@ -6,7 +6,7 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.consensus.economy.rewards import ClientPayout, Payout, Ratio, bfln_payout
+from bflnode.consensus.economy.cluster_pay import ClientPayout, Payout, Ratio, bfln_payout
 
 REWARD = 20_000_000
 

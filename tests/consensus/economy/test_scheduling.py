@@ -3,7 +3,7 @@
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.ledger import next_deadline_ms
-from bflnode.consensus.store.tables import TASKS
+from bflnode.consensus.state.tables import TASKS
 from tests.consensus.economy.contract_harness import accept, network, publish
 from tests.consensus.harness import Harness
 from tests.consensus.setups import DEADLINES

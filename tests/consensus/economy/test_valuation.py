@@ -13,13 +13,13 @@ from bflnode.consensus.chain.transaction import Slot, TaskJudge, TaskUnseal, Tas
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import Hash, TransactionId
-from bflnode.consensus.economy import valuation
+from bflnode.consensus.economy import shapley_phases
 from bflnode.consensus.economy.reputation import reputation_score
 from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.rounds.duties import duties
-from bflnode.consensus.store.supply import money
-from bflnode.consensus.store.tables import TASKS
-from bflnode.consensus.store.task_tables import (
+from bflnode.consensus.state.supply import money
+from bflnode.consensus.state.tables import TASKS
+from bflnode.consensus.state.task_tables import (
     SHAPLEY_VALUES,
     VALUATIONS,
     VALUING,
@@ -27,7 +27,7 @@ from bflnode.consensus.store.task_tables import (
     ShapleyValue,
     Stage,
 )
-from bflnode.consensus.store.workspace import BlockContext, Workspace
+from bflnode.consensus.state.workspace import BlockContext, Workspace
 from tests.consensus.setups import OUTSIDER, START_MS, make_keys, make_setup
 
 from .ended import QUICK_TERMS, make_settled, put_ended
@@ -57,7 +57,7 @@ class Chain:
         terms = replace(terms, centres=tuple(self.keys[position].account for position in centres))
         task = put_ended(work, ROUNDS, terms=terms, reserved=RESERVED)
         self.task_id = task.id
-        valuation.begin(work, task)
+        shapley_phases.begin(work, task)
         self.tree.apply(work.changes())
 
     def open_block(self, after_ms: int) -> Workspace:
@@ -70,11 +70,11 @@ class Chain:
         """Make a block with these transactions."""
         before = sum(money(self.tree).values())
         work = self.open_block(after_ms)
-        valuation.advance(work)
+        shapley_phases.advance(work)
         for transaction in transactions:
             assert isinstance(transaction.body, (TaskUnseal, TaskValue, TaskJudge))
-            valuation.apply(work, transaction, transaction.body)
-        valuation.expire(work)
+            shapley_phases.apply(work, transaction, transaction.body)
+        shapley_phases.expire(work)
         self.tree.apply(work.changes())
         assert sum(money(self.tree).values()) == before
 
@@ -327,4 +327,7 @@ def test_every_valuing_ends_in_time_and_pays_out_all_whatever_anybody_does(
 def test_a_learning_round_that_nobody_aggregated_has_no_players() -> None:
     accounts = [key.account for key in make_keys(make_setup().actors)]
     settled = make_settled(Slot(Hash(bytes(32)), 1, 0), accounts, (ANNA, BEN))
-    assert valuation.players((settled, replace(settled, aggregation=None))) == ((accounts[ANNA], accounts[BEN]), ())
+    assert shapley_phases.players((settled, replace(settled, aggregation=None))) == (
+        (accounts[ANNA], accounts[BEN]),
+        (),
+    )

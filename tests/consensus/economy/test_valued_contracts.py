@@ -5,7 +5,7 @@ from dataclasses import replace
 from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import WHOLE, seal_of
 from bflnode.consensus.ledger import next_deadline_ms
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
 from tests.consensus.harness import SEAL_KEY, Harness, blob
 
 from .contract_harness import ORDER, REQUESTER, cancel, ordered

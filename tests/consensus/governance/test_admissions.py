@@ -9,7 +9,7 @@ from bflnode.consensus.chain.transaction import AcceptVote, Action, ActionKind, 
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.governance import decisions
-from bflnode.consensus.store.membership import DECISIONS
+from bflnode.consensus.state.membership import DECISIONS
 from tests.consensus.deciding import decision, grant, member, new_actor, removal, replace_key
 from tests.consensus.governance.test_upgrade import LAST_HEIGHT, approvals
 from tests.consensus.governance.test_votes import chain, no_vote, offer, voters

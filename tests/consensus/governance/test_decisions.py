@@ -13,8 +13,8 @@ from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, Hash
 from bflnode.consensus.governance.upgrade import upgrade_payload
 from bflnode.consensus.governance.votes import electorate
-from bflnode.consensus.store.membership import governance, is_served, pool_amount
-from bflnode.consensus.store.tables import Unbonding
+from bflnode.consensus.state.membership import governance, is_served, pool_amount
+from bflnode.consensus.state.tables import Unbonding
 from tests.consensus.deciding import RETIRE, decision, grant, member, new_actor, removal, replace_key
 from tests.consensus.harness import Harness
 from tests.consensus.setups import ADMISSION, PARAMETERS

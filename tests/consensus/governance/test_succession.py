@@ -8,12 +8,12 @@ from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.transaction import Action, ActionKind
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.consensus.economy.audit import due_values, first_wrong, stated_values
-from bflnode.consensus.economy.history import noted_tasks, steps
+from bflnode.consensus.economy.payout_check import due_values, first_wrong, stated_values
 from bflnode.consensus.economy.reputation import TaskConduct, present_entry, shown_by
-from bflnode.consensus.store.membership import lineage, pool_amount
-from bflnode.consensus.store.tables import ACCOUNTS
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, ReputationEntry, Stage
+from bflnode.consensus.economy.reputation_history import noted_tasks, steps
+from bflnode.consensus.state.membership import lineage, pool_amount
+from bflnode.consensus.state.tables import ACCOUNTS
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, ReputationEntry, Stage
 from tests.consensus.deciding import decision, member, removal, replace_key
 from tests.consensus.economy.contract_harness import (
     REQUESTER,

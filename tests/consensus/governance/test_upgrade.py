@@ -12,8 +12,8 @@ from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.codec.types import ChainId
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.governance.upgrade import upgrade, upgrade_payload
-from bflnode.consensus.store.tables import current_edition
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.tables import current_edition
+from bflnode.consensus.state.workspace import Workspace
 from tests.consensus.harness import Harness, at_phase
 
 EDITION, LAST_HEIGHT = 2, 1_000

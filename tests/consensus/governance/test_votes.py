@@ -12,9 +12,9 @@ from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.governance import upgrade
 from bflnode.consensus.governance.votes import can_decide, carried_members, decision_votes
-from bflnode.consensus.store.membership import voting_members
-from bflnode.consensus.store.tables import EDITION, current_edition, current_validators, stake_of
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.membership import voting_members
+from bflnode.consensus.state.tables import EDITION, current_edition, current_validators, stake_of
+from bflnode.consensus.state.workspace import Workspace
 from tests.consensus.deciding import RETIRE, decision, grant, member, new_actor, removal
 from tests.consensus.governance.test_upgrade import LAST_HEIGHT, approvals
 from tests.consensus.harness import Harness

@@ -9,7 +9,7 @@ from bflnode.consensus.chain.transaction import sign_transaction
 from bflnode.consensus.codec.types import ChainId, Hash, Signature
 from bflnode.consensus.lightclient.forgery import Forgery, Known, find_forgeries
 from bflnode.consensus.lightclient.verifier import LightChain, SignedHeader
-from bflnode.consensus.store.tables import Validators
+from bflnode.consensus.state.tables import Validators
 from tests.consensus.harness import Harness
 from tests.consensus.lightclient.test_verifier import KEY_OF, KEYS, SignedChain, digest
 from tests.consensus.setups import OUTSIDER

@@ -39,8 +39,8 @@ from bflnode.consensus.lightclient.proof_file import (
     encode_proof,
 )
 from bflnode.consensus.lightclient.verifier import ANY_AGE_MS, Clock, LightChain, Trust, make_light_chain
-from bflnode.consensus.store.state_proof import prove
-from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, Account, settled_key
+from bflnode.consensus.state.state_proof import prove
+from bflnode.consensus.state.tables import ACCOUNTS, SETTLED, TASKS, Account, settled_key
 from tests.consensus.economy.contract_harness import ordered
 from tests.consensus.harness import Harness, learned, opened
 from tests.consensus.setups import SPECIFICATION

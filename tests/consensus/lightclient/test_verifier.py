@@ -25,7 +25,7 @@ from bflnode.consensus.lightclient.verifier import (
     make_light_chain,
     verify_light_chain,
 )
-from bflnode.consensus.store.tables import Validators
+from bflnode.consensus.state.tables import Validators
 from tests.consensus.setups import START_MS, Setup, make_keys
 
 KEYS = make_keys(MAX_STEPS + 1, "validator")

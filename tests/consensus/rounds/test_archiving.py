@@ -11,9 +11,9 @@ from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.rounds import archiving
 from bflnode.consensus.rounds.archiving import summary_of
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.store.archive import ARCHIVED_TABLES, SUMMARIES, archived_tasks, task_entries, task_of_key
-from bflnode.consensus.store.tables import TASKS, all_tasks
-from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.state.archive import ARCHIVED_TABLES, SUMMARIES, archived_tasks, task_entries, task_of_key
+from bflnode.consensus.state.tables import TASKS, all_tasks
+from bflnode.consensus.state.tree import StateTree
 from bflnode.node.state.served_task import last_successful_round
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.old_tasks import archive_all, is_archiving, push_out, upgrade, with_history

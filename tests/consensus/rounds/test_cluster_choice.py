@@ -10,10 +10,16 @@ from hypothesis import strategies as st
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import terms_faults, unsupported_term
 from bflnode.consensus.codec.types import MAX_CLIENTS
-from bflnode.consensus.rounds import cluster_choice
-from bflnode.consensus.rounds.cluster_choice import MAX_ABSENCE, MAX_WEIGHT, MERGE_GAP, SPLIT_GAP, choose_clusters
-from bflnode.consensus.rounds.clustering import by_first_appearance, triangle_from_matrix
-from bflnode.consensus.store.task_tables import CLUSTER_HISTORIES, ClusterHistory, ComparedSite
+from bflnode.consensus.rounds.clustering import cluster_count
+from bflnode.consensus.rounds.clustering.cluster_count import (
+    MAX_ABSENCE,
+    MAX_WEIGHT,
+    MERGE_GAP,
+    SPLIT_GAP,
+    choose_clusters,
+)
+from bflnode.consensus.rounds.clustering.spectral import by_first_appearance, triangle_from_matrix
+from bflnode.consensus.state.task_tables import CLUSTER_HISTORIES, ClusterHistory, ComparedSite
 from tests.consensus.economy.contract_harness import ORDER, TERMS, ordered
 from tests.consensus.harness import similarity
 
@@ -136,13 +142,13 @@ def test_skipping_the_spectral_clustering_changes_no_result(monkeypatch, noise, 
     gaps = (0, threshold - 300, threshold - 2, threshold - 1, threshold, threshold + 1, 1_500) * 3
     rounds = [planted_round(generator, gap, noise, earlier_groups) for gap in gaps]
     results = [choose_clusters.__wrapped__(*arguments) for arguments in rounds]
-    monkeypatch.setattr(cluster_choice, "_may_separate", lambda *_: True)
+    monkeypatch.setattr(cluster_count, "_may_separate", lambda *_: True)
     assert [choose_clusters.__wrapped__(*arguments) for arguments in rounds] == results
     assert {history.groups > 1 for _, history in results} == {False, True}
 
 
 def test_similar_sites_need_no_spectral_clustering(monkeypatch):
-    monkeypatch.delattr(cluster_choice, "spectral_partitions")
+    monkeypatch.delattr(cluster_count, "spectral_partitions")
     assert Sites().play("aabbab", 5, within=7_001, between=7_002 - SPLIT_GAP) == "000000"
 
 

@@ -13,8 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.rounds import clustering
-from bflnode.consensus.rounds.clustering import (
+from bflnode.consensus.rounds.clustering import spectral
+from bflnode.consensus.rounds.clustering.spectral import (
     FRACTION_ONE,
     SIMILARITY_ONE,
     centroids,
@@ -85,8 +85,8 @@ def test_two_pairs_worked_by_hand_are_two_clusters() -> None:
 
 
 def test_eigenvalues_of_two_pairs_are_those_worked_by_hand() -> None:
-    affinity = clustering._affinity(np.array(TWO_PAIRS))
-    values, _ = clustering._eigen(clustering._normalised(affinity, clustering._root_degrees(affinity)))
+    affinity = spectral._affinity(np.array(TWO_PAIRS))
+    values, _ = spectral._eigen(spectral._normalised(affinity, spectral._root_degrees(affinity)))
     expected = [FRACTION_ONE, FRACTION_ONE * 17 // 21, -FRACTION_ONE * 19 // 21, -FRACTION_ONE * 19 // 21]
     assert np.abs(values - expected).max() < 2**14
 
@@ -134,7 +134,7 @@ def test_centroids_are_nearest_to_the_mean_in_exact_arithmetic(clients: int, see
 
 def test_centroid_sums_hold_at_the_largest_size() -> None:
     # Half correlate at +1 with everybody in their half and -1 across; client 0 alone agrees with both halves.
-    clients = clustering.MAX_MATRIX_CLIENTS
+    clients = spectral.MAX_MATRIX_CLIENTS
     half = np.arange(clients) % 2
     matrix = symmetric(np.where(half[:, np.newaxis] == half, SIMILARITY_ONE, -SIMILARITY_ONE))
     rows = matrix.astype(object)
@@ -278,8 +278,8 @@ def test_labels_are_the_golden_ones(clients: int, clusters: int, amplitude: int)
 )
 def test_eigenvectors_have_the_golden_bits(clients: int, expected: str) -> None:
     """Labels hide a change of rounding, which would split a chain on a rare matrix."""
-    affinity = clustering._affinity(np.asarray(planted(planted_labels(clients, 4), amplitude=6000), dtype=np.int64))
-    found = clustering._eigen(clustering._normalised(affinity, clustering._root_degrees(affinity)))
+    affinity = spectral._affinity(np.asarray(planted(planted_labels(clients, 4), amplitude=6000), dtype=np.int64))
+    found = spectral._eigen(spectral._normalised(affinity, spectral._root_degrees(affinity)))
     assert hashlib.sha256(b"".join(part.astype(">i8").tobytes() for part in found)).hexdigest()[:32] == expected
 
 
@@ -302,7 +302,7 @@ def test_any_matrix_gives_labels_by_first_appearance(clients: int, clusters: int
 
 def with_unbounded_integers() -> types.ModuleType:
     """The module under test with Python's integers for int64: what it would compute if nothing ever overflowed."""
-    source = inspect.getsource(clustering).replace("np.int64", "object").replace("from .", "from bflnode.consensus.")
+    source = inspect.getsource(spectral).replace("np.int64", "object").replace("from .", "from bflnode.consensus.")
     module = types.ModuleType("unbounded_clustering")
     exec(compile(source, "unbounded_clustering", "exec"), module.__dict__)  # noqa: S102 (our own source)
     return module
@@ -334,9 +334,9 @@ def test_eigenvectors_are_orthonormal_and_belong_to_the_largest_eigenvalues(clie
         symmetric(noise(2, clients, SIMILARITY_ONE)),
         planted(planted_labels(clients, count), amplitude=6000),
     ):
-        affinity = clustering._affinity(matrix)
-        normalised = clustering._normalised(affinity, clustering._root_degrees(affinity))
-        vectors = clustering._leading_eigenvectors(normalised, count) / FRACTION_ONE
+        affinity = spectral._affinity(matrix)
+        normalised = spectral._normalised(affinity, spectral._root_degrees(affinity))
+        vectors = spectral._leading_eigenvectors(normalised, count) / FRACTION_ONE
         exact = np.linalg.eigvalsh(normalised / FRACTION_ONE)[::-1][:count]
         assert np.abs(vectors @ vectors.T - np.eye(count)).max() < 1e-6
         rayleigh = np.einsum("ij,jk,ik->i", vectors, normalised / FRACTION_ONE, vectors)
@@ -344,7 +344,7 @@ def test_eigenvectors_are_orthonormal_and_belong_to_the_largest_eigenvalues(clie
 
 
 def test_source_holds_no_float() -> None:
-    tree = ast.parse(inspect.getsource(clustering))
+    tree = ast.parse(inspect.getsource(spectral))
     for node in ast.walk(tree):
         assert not isinstance(node, ast.Div), "true division makes floats"
         assert not (isinstance(node, ast.Constant) and isinstance(node.value, float)), node
@@ -358,14 +358,14 @@ def test_no_array_is_ever_float(monkeypatch: pytest.MonkeyPatch) -> None:
     kinds = set()
     for name in ("_product", "_rescaled", "_eigen", "_points", "_squared_distances", "_lloyd", "_moved_singly"):
 
-        def recording(*arguments: object, original: object = getattr(clustering, name)) -> object:
+        def recording(*arguments: object, original: object = getattr(spectral, name)) -> object:
             result = original(*arguments)  # type: ignore[operator]  # a function of the module
             for value in (*arguments, *(result if isinstance(result, tuple) else (result,))):
                 if isinstance(value, np.ndarray):
                     kinds.add(value.dtype.str)
             return result
 
-        monkeypatch.setattr(clustering, name, recording)
+        monkeypatch.setattr(spectral, name, recording)
     cluster(planted(planted_labels(60, 4), amplitude=6000), 4)
     assert kinds == {np.dtype(np.int64).str}
 

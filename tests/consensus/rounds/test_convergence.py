@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.chain.task import Exclusion, Phase, TaskStatus
-from bflnode.consensus.economy.audit import due_round, due_values, first_wrong, stated_round, stated_values
-from bflnode.consensus.economy.rewards import bfln_payout
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
+from bflnode.consensus.economy.cluster_pay import bfln_payout
+from bflnode.consensus.economy.payout_check import due_round, due_values, first_wrong, stated_round, stated_values
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
 from bflnode.node.queries.rewards import explain
 from bflnode.node.queries.task_remarks import round_remarks, task_remarks
 from tests.consensus.economy.contract_harness import (

@@ -12,9 +12,9 @@ from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.copies import find_copies
-from bflnode.consensus.store.tables import SETTLED, settled_key
-from bflnode.consensus.store.tree import StateTree
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.tables import SETTLED, settled_key
+from bflnode.consensus.state.tree import StateTree
+from bflnode.consensus.state.workspace import Workspace
 from tests.consensus.harness import Harness, blob
 from tests.consensus.setups import SPECIFICATION, Setup
 

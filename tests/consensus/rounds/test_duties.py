@@ -26,8 +26,8 @@ from bflnode.consensus.rounds.duties import (
     last_part,
     last_settled,
 )
-from bflnode.consensus.store.tables import TASKS, current_rules
-from bflnode.consensus.store.task_tables import (
+from bflnode.consensus.state.tables import TASKS, current_rules
+from bflnode.consensus.state.task_tables import (
     REPUTATIONS,
     VALUATIONS,
     ReputationEntry,
@@ -35,7 +35,7 @@ from bflnode.consensus.store.task_tables import (
     Stage,
     book_key,
 )
-from bflnode.consensus.store.tree import StateView
+from bflnode.consensus.state.tree import StateView
 from tests.consensus.harness import Harness, at_phase, opened
 from tests.consensus.setups import DEADLINES, MODEL_BYTES, OUTSIDER, SPECIFICATION
 

@@ -12,13 +12,13 @@ from bflnode.consensus.chain.terms import NO_BLOB, terms_faults, unsupported_ter
 from bflnode.consensus.chain.transaction import AggregateBody, ChoiceCommit, ScreenedAggregate
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.rounds.aggregation import round_clusters
-from bflnode.consensus.rounds.cluster_choice import round_history
-from bflnode.consensus.rounds.clustering import triangle_from_matrix
+from bflnode.consensus.rounds.clustering.base_models import allowed_clusters
+from bflnode.consensus.rounds.clustering.cluster_count import round_history
+from bflnode.consensus.rounds.clustering.roster import result_source, round_roster
+from bflnode.consensus.rounds.clustering.spectral import triangle_from_matrix
 from bflnode.consensus.rounds.duties import Train
-from bflnode.consensus.rounds.groups.bases import allowed_clusters
-from bflnode.consensus.rounds.groups.roster import result_source, round_roster
-from bflnode.consensus.rounds.label_check import heeds_label_report
-from bflnode.consensus.rounds.screening import context_for, screen_updates
+from bflnode.consensus.rounds.screening.label_check import heeds_label_report
+from bflnode.consensus.rounds.screening.verdicts import context_for, screen_updates
 from bflnode.node.state.results import received_model, result_models
 from bflnode.node.state.retention import Retention
 from tests.consensus.economy.contract_harness import ORDER, TERMS, VALUED_TERMS, accept, network, publish

@@ -9,8 +9,8 @@ from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.chain.terms import Screen, terms_in_force, unsupported_term
 from bflnode.consensus.chain.transaction import TaskPause
 from bflnode.consensus.codec.rejection import Reason
-from bflnode.consensus.rounds.cluster_choice import MAX_ABSENCE, cluster_history
-from bflnode.consensus.rounds.groups.roster import ResultSource, Roster, place_uncompared, result_source
+from bflnode.consensus.rounds.clustering.cluster_count import MAX_ABSENCE, cluster_history
+from bflnode.consensus.rounds.clustering.roster import ResultSource, Roster, place_uncompared, result_source
 from bflnode.node.data.joint_model import JointSource
 from tests.consensus.deciding import decision, removal, replace_key
 from tests.consensus.economy.contract_harness import TERMS, network

@@ -6,9 +6,9 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.codec.types import MAX_CLIENTS
-from bflnode.consensus.rounds.clustering import by_first_appearance
-from bflnode.consensus.rounds.groups.separation import MIN_GAP, find_groups
-from bflnode.consensus.store.task_tables import ClusterHistory
+from bflnode.consensus.rounds.clustering.separation import MIN_GAP, find_groups
+from bflnode.consensus.rounds.clustering.spectral import by_first_appearance
+from bflnode.consensus.state.task_tables import ClusterHistory
 
 from .test_cluster_choice import Sites
 
@@ -123,5 +123,5 @@ def test_trying_all_splits_of_few_sites_first_changes_no_result(monkeypatch, cou
     found = [find_groups(*case) for case in cases]
     assert {len(groups) for groups in found} == ({1, 2} if count >= 4 else {1})
 
-    monkeypatch.setattr("bflnode.consensus.rounds.groups.separation.MAX_TRIED_SITES", 0)
+    monkeypatch.setattr("bflnode.consensus.rounds.clustering.separation.MAX_TRIED_SITES", 0)
     assert found == [find_groups(*case) for case in cases]

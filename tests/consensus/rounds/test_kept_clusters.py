@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.codec.rejection import Reason
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.privacy.outputs.final_scores import site_task
 from bflnode.node.state.results import received_model, result_models
 from bflnode.node.state.retention import Retention

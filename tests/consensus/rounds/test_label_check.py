@@ -9,8 +9,8 @@ from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.transaction import reveal_body
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.economy.reputation import present_entry
-from bflnode.consensus.rounds.label_check import failing_sites
-from bflnode.consensus.store.task_tables import CLUSTER_HISTORIES
+from bflnode.consensus.rounds.screening.label_check import failing_sites
+from bflnode.consensus.state.task_tables import CLUSTER_HISTORIES
 from tests.consensus.economy.contract_harness import TERMS, accept, ordered, publish
 from tests.consensus.harness import opened
 

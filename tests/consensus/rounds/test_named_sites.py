@@ -12,7 +12,7 @@ from bflnode.consensus.chain.transaction import TaskLeave, TaskPublish
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.rounds.duties import Register, duties
-from bflnode.consensus.store.membership import named_sites
+from bflnode.consensus.state.membership import named_sites
 from tests.consensus.deciding import decision, removal, replace_key
 from tests.consensus.economy.contract_harness import ORDER, REQUESTER, TERMS, accept, network, publish
 

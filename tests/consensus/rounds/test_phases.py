@@ -20,8 +20,8 @@ from bflnode.consensus.chain.transaction import (
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import TOKEN, Hash, TransactionId
-from bflnode.consensus.rounds.clustering import triangle_from_matrix
-from bflnode.consensus.store.tables import current_beacon
+from bflnode.consensus.rounds.clustering.spectral import triangle_from_matrix
+from bflnode.consensus.state.tables import current_beacon
 from tests.consensus.harness import Harness, at_phase, bits, blob, opened, similarity
 from tests.consensus.setups import DEADLINES, MODEL_BYTES, SPECIFICATION, START_MS
 

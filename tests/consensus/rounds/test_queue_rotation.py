@@ -9,7 +9,7 @@ from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.consensus.validators.leaders import current_leader
 from tests.consensus import harness as harness_module
 from tests.consensus.economy.contract_harness import network, publish

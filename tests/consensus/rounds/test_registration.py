@@ -9,7 +9,7 @@ from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from tests.consensus.harness import Harness, opened
 from tests.consensus.setups import DEADLINES, SPECIFICATION
 

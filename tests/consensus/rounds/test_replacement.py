@@ -8,9 +8,9 @@ from bflnode.consensus.chain.specification import ProbeMode
 from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.chain.transaction import Fault
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.consensus.store.supply import money
-from bflnode.consensus.store.tables import OFFENCES, OffenceKind, Stake
-from bflnode.consensus.store.workspace import EventKind
+from bflnode.consensus.state.supply import money
+from bflnode.consensus.state.tables import OFFENCES, OffenceKind, Stake
+from bflnode.consensus.state.workspace import EventKind
 from tests.consensus.harness import Harness, at_phase, opened
 from tests.consensus.setups import DEADLINES
 

@@ -14,11 +14,11 @@ from bflnode.consensus.chain.terms import NO_BLOB, Screen, screen_of, terms_in_f
 from bflnode.consensus.chain.transaction import Fault, ScreenedAggregate, Upgrade
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.economy.audit import due_round, first_wrong, stated_round
+from bflnode.consensus.economy.payout_check import due_round, first_wrong, stated_round
 from bflnode.consensus.economy.reputation import present_entry
-from bflnode.consensus.rounds.screening import MEDIAN_CLIP_MULTIPLE, context_for, screen_updates
-from bflnode.consensus.store.tables import SETTLED, settled_key
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
+from bflnode.consensus.rounds.screening.verdicts import MEDIAN_CLIP_MULTIPLE, context_for, screen_updates
+from bflnode.consensus.state.tables import SETTLED, settled_key
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
 from bflnode.node.queries.rounds import clusters_json, round_json
 from bflnode.node.queries.task_remarks import left_out_cautions
 from bflnode.node.runtime.duty_health import task_findings

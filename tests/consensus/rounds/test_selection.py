@@ -12,7 +12,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, unsupported_term
 from bflnode.consensus.chain.transaction import Commit, model_commitment, reveal_body
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.rounds.duties import _train_duty
-from bflnode.consensus.store.tables import METRICS, SETTLED
+from bflnode.consensus.state.tables import METRICS, SETTLED
 from tests.consensus.economy.contract_harness import ORDER, REQUESTER, TERMS, accept, network, ordered, publish
 from tests.consensus.harness import MODEL_BYTES, at_phase, blob
 from tests.consensus.rounds import test_sums as sums

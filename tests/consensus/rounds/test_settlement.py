@@ -5,8 +5,8 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import TOKEN, BlobId
-from bflnode.consensus.store.tables import MODELS, current_beacon
-from bflnode.consensus.store.workspace import EventKind
+from bflnode.consensus.state.tables import MODELS, current_beacon
+from bflnode.consensus.state.workspace import EventKind
 from tests.consensus.harness import Harness, at_phase, opened
 from tests.consensus.setups import DEADLINES
 

@@ -13,8 +13,8 @@ from bflnode.consensus.chain.task import Exclusion, TaskStatus
 from bflnode.consensus.chain.terms import Pay, Screen, screen_of, terms_in_force, unsupported_term
 from bflnode.consensus.chain.transaction import Commit, ScreenedAggregate, ScreenedSum, SumOutcome
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.economy.audit import due_round, first_wrong, stated_round
-from bflnode.consensus.rounds._sum_bounds import max_persons, vector_verdict
+from bflnode.consensus.economy.payout_check import due_round, first_wrong, stated_round
+from bflnode.consensus.rounds.screening.sum_bounds import max_persons, vector_verdict
 from bflnode.fl.dp.accounting import task_cost
 from bflnode.node.privacy.gate import MIN_ROUND_SHARE
 from bflnode.node.privacy.guarantee import METRIC_SHARE

@@ -20,10 +20,10 @@ from bflnode.consensus.chain.transaction import (
 from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.record_json import format_record, parse_record
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.economy.audit import due_round, first_wrong, stated_round
+from bflnode.consensus.economy.payout_check import due_round, first_wrong, stated_round
 from bflnode.consensus.rounds.duties import MaskUpdate, ReleaseUpdate
 from bflnode.consensus.rounds.sums import sum_outputs
-from bflnode.consensus.store.tables import ABSTENTIONS
+from bflnode.consensus.state.tables import ABSTENTIONS
 from tests.consensus.economy.contract_harness import ORDER, REQUESTER, TERMS, network, ordered, publish
 from tests.consensus.harness import blob
 

@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.consensus.chain.task import Attestation, LearningRound, Phase
 from bflnode.consensus.chain.transaction import Fault
-from bflnode.consensus.rounds.verdict import Verdict, verdict_on
+from bflnode.consensus.rounds.attestation import Verdict, verdict_on
 from tests.consensus.harness import Harness, at_phase
 
 GOOD, EXACT, TOLERANCE = Fault.NONE, Fault.OUTPUT_MISMATCH, Fault.MATRIX_MISMATCH

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from bflnode.consensus.chain.block import BlockCommit
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId, ChainId
-from bflnode.consensus.store.snapshot import (
+from bflnode.consensus.state.snapshot import (
     MAX_KEY_BYTES,
     MAX_SNAPSHOT_BYTES,
     MAX_VALUE_BYTES,
@@ -25,7 +25,7 @@ from bflnode.consensus.store.snapshot import (
     verify_snapshot,
     write_entries,
 )
-from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.state.tree import StateTree
 from tests.consensus.harness import Harness, learned
 
 ENTRIES = st.dictionaries(st.binary(max_size=40), st.binary(max_size=300), max_size=40).map(

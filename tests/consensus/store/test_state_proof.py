@@ -8,7 +8,7 @@ from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.merkle import MAX_PROOF_HASHES, inclusion_proof
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import Hash
-from bflnode.consensus.store.state_proof import (
+from bflnode.consensus.state.state_proof import (
     MAX_KEY_BYTES,
     MAX_PROOF_BYTES,
     MAX_VALUE_BYTES,
@@ -17,7 +17,7 @@ from bflnode.consensus.store.state_proof import (
     prove,
     verify_proof,
 )
-from bflnode.consensus.store.tree import StateTree, bucket_of
+from bflnode.consensus.state.tree import StateTree, bucket_of
 
 BUCKET = 7
 ALL_KEYS = [key for number in range(6000) if bucket_of(key := b"key %05d" % number) == BUCKET]

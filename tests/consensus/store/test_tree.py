@@ -12,7 +12,7 @@ from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.merkle import merkle_root
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import AtMost, Between
-from bflnode.consensus.store.tree import BUCKETS, Cell, StateReader, StateTree, StateView, Table, bucket_of
+from bflnode.consensus.state.tree import BUCKETS, Cell, StateReader, StateTree, StateView, Table, bucket_of
 
 ENTRIES = {b"a/%d" % number: b"value %d" % number for number in range(1000)}
 
@@ -240,7 +240,7 @@ def test_anything_with_get_and_scan_is_a_base() -> None:
 
 
 def test_a_root_that_reuses_inner_nodes_equals_that_of_a_new_tree(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bflnode.consensus.store.tree.bucket_of", lambda key: key[0] % 2)
+    monkeypatch.setattr("bflnode.consensus.state.tree.bucket_of", lambda key: key[0] % 2)
     draw, tree, values = random.Random(0), StateTree(), {}
     for step in range(300):
         keys = (bytes([draw.randrange(80)]) for _ in range(draw.randrange(6)))

@@ -10,8 +10,8 @@ from bflnode.consensus.chain.transaction import Evidence
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.ledger import genesis_state, validate_block
-from bflnode.consensus.store.supply import money
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.supply import money
+from bflnode.consensus.state.tables import (
     ADMISSION_POOL,
     MAX_UNBONDING,
     NEXT_RELEASE,
@@ -25,7 +25,7 @@ from bflnode.consensus.store.tables import (
     current_validators,
     stake_of,
 )
-from bflnode.consensus.store.workspace import EventKind, Workspace
+from bflnode.consensus.state.workspace import EventKind, Workspace
 from bflnode.consensus.validators import staking
 from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
 from tests.consensus.harness import Harness, at_phase

@@ -10,7 +10,7 @@ from typing import Any
 
 from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.chain.transaction import Body, TaskCancel, TaskPublish, sign_transaction
-from bflnode.consensus.store.tables import running_rounds
+from bflnode.consensus.state.tables import running_rounds
 from bflnode.node import daemon
 from bflnode.node.commands.console.sending import hand_in
 from bflnode.node.config.settings import change_settings

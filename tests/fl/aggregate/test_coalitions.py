@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.consensus.economy.contribution import agree, packed
+from bflnode.consensus.economy.shapley import agree, packed
 from bflnode.fl.aggregate.coalitions import Coalitions, coalition_loss
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.loaders.datasets import load_digits

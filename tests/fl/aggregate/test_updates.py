@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from bflnode.consensus.rounds.clustering import cluster
+from bflnode.consensus.rounds.clustering.spectral import cluster
 from bflnode.fl.aggregate.prototypes import CORRELATION_SCALE
 from bflnode.fl.aggregate.updates import common_part, update_correlations
 from bflnode.fl.tensors.arithmetic import CHUNK_ELEMENTS

@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.consensus.rounds.clustering import cluster
+from bflnode.consensus.rounds.clustering.spectral import cluster
 from bflnode.fl.methods.method import named
 from bflnode.fl.methods.registry import make_method
 from bflnode.fl.models.networks import Classifier, get_tensors

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.screen_records import MAX_NORM, SUM_SCALE, SumMeasurement
-from bflnode.consensus.rounds._sum_bounds import vector_verdict
+from bflnode.consensus.rounds.screening.sum_bounds import vector_verdict
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.dp.accounting import task_cost
 from bflnode.fl.sums import _screen

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_transaction
-from bflnode.consensus.store.tables import ABSTENTIONS, ACCOUNTS
+from bflnode.consensus.state.tables import ABSTENTIONS, ACCOUNTS
 from bflnode.node.api.nonces import MAX_ATTEMPTS
 from bflnode.node.bft import mempool
 from bflnode.node.pages.forms import Fields

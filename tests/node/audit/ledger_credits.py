@@ -10,10 +10,10 @@ from bflnode.consensus.chain.transaction import Action, ActionKind, TaskCancel, 
 from bflnode.consensus.codec.types import TOKEN, BlobId
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds import duties as owed
-from bflnode.consensus.store.membership import current_key, is_removed
-from bflnode.consensus.store.tables import all_tasks, round_of
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.membership import current_key, is_removed
+from bflnode.consensus.state.tables import all_tasks, round_of
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
+from bflnode.consensus.state.workspace import Workspace
 from tests.consensus.deciding import decision, grant, member, new_actor, removal
 from tests.consensus.economy.contract_harness import ORDER, TERMS, VALUED_TERMS, network
 from tests.consensus.rounds.test_selection import commit, report, reveal

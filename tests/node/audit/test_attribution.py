@@ -7,7 +7,7 @@ import pytest
 
 from bflnode.consensus.chain.transaction import Action, ActionKind, TaskCancel, TaskPublish
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.audit import statement
 from bflnode.node.audit._refund_check import credited_refund, with_refund_check
 from bflnode.node.audit.statement import task_statement

@@ -12,11 +12,11 @@ import pytest
 from bflnode.consensus.chain.task import SettledRound, TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.records import Record
-from bflnode.consensus.economy.audit import due_round, due_values, first_wrong, stated_round, stated_values
-from bflnode.consensus.economy.contribution import packed, unpacked
-from bflnode.consensus.store.tables import SETTLED, TASKS, settled_key
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation
-from bflnode.consensus.store.tree import StateReader, StateTree, StateView, Table
+from bflnode.consensus.economy.payout_check import due_round, due_values, first_wrong, stated_round, stated_values
+from bflnode.consensus.economy.shapley import packed, unpacked
+from bflnode.consensus.state.tables import SETTLED, TASKS, settled_key
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation
+from bflnode.consensus.state.tree import StateReader, StateTree, StateView, Table
 from bflnode.node.audit.payouts import PayoutAudit, audit_payouts
 from bflnode.node.config.home import Home
 from bflnode.node.state.stored_chain import open_store

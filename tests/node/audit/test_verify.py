@@ -14,7 +14,7 @@ from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
-from bflnode.consensus.store.tables import ACCOUNTS, SETTLED
+from bflnode.consensus.state.tables import ACCOUNTS, SETTLED
 from bflnode.node.audit.reexecution import ChainFault, Check
 from bflnode.node.audit.verify import TaskReexecution, Verification, verify_chain
 from bflnode.storage.blob_store import BlobStore

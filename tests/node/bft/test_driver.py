@@ -29,8 +29,8 @@ from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlockId
 from bflnode.consensus.ledger import build_block
-from bflnode.consensus.store.tables import current_attendance
-from bflnode.consensus.store.workspace import BlockContext
+from bflnode.consensus.state.tables import current_attendance
+from bflnode.consensus.state.workspace import BlockContext
 from bflnode.consensus.tendermint.machine import MAX_PROPOSALS_KEPT
 from bflnode.consensus.tendermint.messages import ROUNDS_AHEAD, ConsensusStatus, Step
 from bflnode.consensus.validators.leaders import current_leader

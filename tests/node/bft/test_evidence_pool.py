@@ -11,7 +11,7 @@ from bflnode.consensus.chain.evidence import make_evidence
 from bflnode.consensus.chain.transaction import Evidence, Transaction
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlockId
-from bflnode.consensus.store.tables import stake_of
+from bflnode.consensus.state.tables import stake_of
 from bflnode.node.bft.evidence_pool import EvidencePool
 from bflnode.storage.errors import StorageError
 from tests.node.drivers import Site, Wires, genesis_of, key_of

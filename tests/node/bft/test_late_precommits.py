@@ -17,7 +17,7 @@ from bflnode.consensus.chain.genesis import default_parameters
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import BlockId, ChainId
-from bflnode.consensus.store.tables import Attendance, Attended
+from bflnode.consensus.state.tables import Attendance, Attended
 from bflnode.node.bft.late_precommits import DecidedVotes
 
 CHAIN = ChainId(bytes(32))

@@ -11,7 +11,7 @@ from bflnode.consensus.chain.transaction import AggregateBody, Slot, Transaction
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId, ChainId, Hash, Signature
-from bflnode.consensus.store.tables import ACCOUNTS
+from bflnode.consensus.state.tables import ACCOUNTS
 from bflnode.node.bft.driver import ConsensusDriver
 from bflnode.node.bft.mempool import MAX_OFFERED, NoRoomError
 from bflnode.node.bft.transaction_relay import REFUSED_RATE, _fitting

@@ -6,7 +6,7 @@ import shlex
 import pytest
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.rounds.aggregators import packing_queue
+from bflnode.consensus.rounds.election import packing_queue
 from bflnode.node.api.record_text import SETTING_KEYS
 from bflnode.node.commands.console import output
 from bflnode.node.config.account_names import add_names

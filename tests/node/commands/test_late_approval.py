@@ -13,8 +13,8 @@ from bflnode.consensus.chain.transaction import TaskCancel
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.rounds.duties import Register
-from bflnode.consensus.store.tables import TASKS
-from bflnode.consensus.store.tree import StateView
+from bflnode.consensus.state.tables import TASKS
+from bflnode.consensus.state.tree import StateView
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.loaders.options import split_off_tests
 from bflnode.node.config.settings import Tasks, change_settings, load_configuration

@@ -14,7 +14,7 @@ from bflnode.consensus.chain.terms import BFLN_TERMS, Terms
 from bflnode.consensus.chain.transaction import TaskAccept
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.duties import AcceptTask
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.models.architectures import architecture
 from bflnode.node.duties import acceptance as limits

@@ -9,7 +9,7 @@ from PIL import Image
 
 from bflnode.consensus.chain.terms import LocalTraining, Screen
 from bflnode.consensus.chain.transaction import Commit
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.data.recipes import RecipeStore

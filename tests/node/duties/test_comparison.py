@@ -14,7 +14,7 @@ import trio
 
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.economy.scheduling import ENDED
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.api.errors import ForbiddenError
 from bflnode.node.config.notification_settings import Notifications
 from bflnode.node.config.settings import change_settings

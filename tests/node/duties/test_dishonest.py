@@ -10,9 +10,9 @@ from bflnode.consensus.chain.task import LINE_LENGTH, Exclusion, SettledClient
 from bflnode.consensus.chain.transaction import AggregateBody, Attest, Commit, Fault, model_commitment
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.rounds.clustering import cluster, matrix_from_triangle
+from bflnode.consensus.rounds.clustering.spectral import cluster, matrix_from_triangle
 from bflnode.consensus.rounds.duties import Aggregate, Train
-from bflnode.consensus.store.tables import stake_of
+from bflnode.consensus.state.tables import stake_of
 from bflnode.node.duties import validator as validator_work
 from bflnode.node.duties.handlers import DutyWork
 from bflnode.node.runtime.node import Node

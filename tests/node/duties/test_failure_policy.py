@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from bflnode.consensus.chain.transaction import Slot
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.recipes.runner.channel import Fault

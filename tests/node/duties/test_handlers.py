@@ -20,7 +20,7 @@ from bflnode.consensus.codec.bitmaps import bitmap
 from bflnode.consensus.codec.blob import CHUNK_BYTES
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash, TransactionId
-from bflnode.consensus.rounds.clustering import cluster, matrix_from_triangle, triangle_from_matrix
+from bflnode.consensus.rounds.clustering.spectral import cluster, matrix_from_triangle, triangle_from_matrix
 from bflnode.consensus.rounds.duties import (
     Aggregate,
     AttestTo,
@@ -30,7 +30,7 @@ from bflnode.consensus.rounds.duties import (
     RevealModel,
     Train,
 )
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.dp.accounting import cost_at, delta_of
 from bflnode.fl.models.architectures import architecture

@@ -9,7 +9,7 @@ from PIL import Image
 
 from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.transaction import Slot
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties.client import ClientDuties

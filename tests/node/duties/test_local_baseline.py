@@ -18,7 +18,7 @@ import trio
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.train.settings import MLP_WARM_UP_STEPS
 from bflnode.node import wait_notices

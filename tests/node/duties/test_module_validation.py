@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from bflnode.consensus.store.tables import all_tasks
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
+from bflnode.consensus.state.tables import all_tasks
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
 from bflnode.fl.recipes import own_model
 from bflnode.node.data.recipes import RecipeStore
 from tests.fl.recipes.modules import module_recipe

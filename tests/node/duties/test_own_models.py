@@ -10,7 +10,7 @@ import torch
 from safetensors.torch import load_file
 
 from bflnode.consensus.chain.task import Phase
-from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
+from bflnode.consensus.state.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.fl.data.samples import load_shard
 from bflnode.node.data.datasets import uniform_histogram
 from bflnode.node.data.model_files import checked_model

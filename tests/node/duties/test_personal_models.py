@@ -11,7 +11,7 @@ import trio
 import bflnode
 from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.rounds.duties import Train
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.data.samples import as_float, load_shard, save_shard
 from bflnode.fl.methods.method import ClientContext
 from bflnode.fl.methods.prior_rows import PriorRows

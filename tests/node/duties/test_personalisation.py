@@ -9,7 +9,7 @@ import trio
 
 from bflnode import load_model
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.train.local import measure
 from bflnode.node.api.site_model_text import POSTPONED_PERSONALISATION

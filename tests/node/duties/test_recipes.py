@@ -11,8 +11,8 @@ from bflnode.consensus.chain.specification import Similarity, StrategyId
 from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.store.tables import all_tasks
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
+from bflnode.consensus.state.tables import all_tasks
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.recipes.installation import SECRET_SEEDS

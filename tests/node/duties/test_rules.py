@@ -11,7 +11,7 @@ from bflnode.consensus.chain.specification import AggregationFunctionId, Strateg
 from bflnode.consensus.chain.task import LINE_LENGTH, class_bitmap
 from bflnode.consensus.chain.transaction import AggregateBody, Attest, Fault
 from bflnode.consensus.rounds.duties import Aggregate
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.tensors.weights import stored_counts
 from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, share_of_training

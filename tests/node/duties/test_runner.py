@@ -12,7 +12,7 @@ from bflnode.consensus.chain.task import Phase, SettledClient
 from bflnode.consensus.chain.transaction import Commit, Reveal
 from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.rounds.duties import Duty, RevealModel, Train
-from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
+from bflnode.consensus.state.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.node.duties import runner as limits
 from bflnode.node.duties.errors import CannotFulfilError
 from bflnode.node.runtime.node import Node

@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.task import Exclusion
-from bflnode.consensus.rounds.screening import verdicts_of
-from bflnode.consensus.store.tables import all_tasks, stake_of
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES
+from bflnode.consensus.rounds.screening.verdicts import verdicts_of
+from bflnode.consensus.state.tables import all_tasks, stake_of
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.tensors.arithmetic import moved
 from bflnode.fl.tensors.weights import parse

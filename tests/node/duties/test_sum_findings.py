@@ -9,8 +9,8 @@ import trio
 
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.rounds._sum_bounds import max_persons
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.rounds.screening.sum_bounds import max_persons
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.loaders.options import TEST_SHARE
 from bflnode.node.commands.operations.report_text import print_report, print_summary
 from bflnode.node.config.notification_settings import Notifications

@@ -7,8 +7,8 @@ import pytest
 
 from bflnode.consensus.chain.task import Exclusion, TaskStatus
 from bflnode.consensus.chain.transaction import SumAggregate, SumOutcome
-from bflnode.consensus.store.tables import all_tasks, stake_of
-from bflnode.consensus.store.task_tables import VALUATIONS
+from bflnode.consensus.state.tables import all_tasks, stake_of
+from bflnode.consensus.state.task_tables import VALUATIONS
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.methods import engine_for

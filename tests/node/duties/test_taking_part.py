@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.chain.task import Participant
-from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
+from bflnode.consensus.state.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.node.config.home import Home
 from bflnode.node.duties import client as limits
 from bflnode.node.runtime.node import Node

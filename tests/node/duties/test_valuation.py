@@ -13,10 +13,10 @@ from bflnode.consensus.chain.terms import SHAPLEY_TERMS, Terms
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import BlobId, Hash, TransactionId
-from bflnode.consensus.economy.contribution import TOLERANCE, approximate_shapley_values, packed, unpacked
-from bflnode.consensus.economy.valuation import players
+from bflnode.consensus.economy.shapley import TOLERANCE, approximate_shapley_values, packed, unpacked
+from bflnode.consensus.economy.shapley_phases import players
 from bflnode.consensus.rounds.duties import JudgeLosses, Train, ValueModels
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.data.samples import as_float, load_shard
 from bflnode.node.clock import now_ms

@@ -7,7 +7,7 @@ import pytest
 from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, Block
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.codec.types import TOKEN, BlobId
-from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
+from bflnode.consensus.rounds.clustering.spectral import cluster, triangle_from_matrix
 from bflnode.node.experiments.chain import ChainSetup, Offer, Outcome, Registration, VirtualChain
 from bflnode.node.experiments.file import ExperimentError
 from bflnode.node.tasks.builder import TaskInputs

@@ -4,7 +4,7 @@ from itertools import islice
 
 import pytest
 
-from bflnode.consensus.store.task_tables import CLUSTER_HISTORIES
+from bflnode.consensus.state.task_tables import CLUSTER_HISTORIES
 from bflnode.fl.aggregate import prototypes
 from bflnode.fl.aggregate.prototypes import choose_probe
 from bflnode.fl.simulation.population import make_population

@@ -8,7 +8,7 @@ import pytest
 import tomli_w
 
 from bflnode.consensus.chain.task import Exclusion
-from bflnode.consensus.rounds.screening import verdicts_of
+from bflnode.consensus.rounds.screening.verdicts import verdicts_of
 from bflnode.fl.simulation.client_round import read_tensors
 from bflnode.fl.simulation.population import Population
 from bflnode.node.experiments import aggregation

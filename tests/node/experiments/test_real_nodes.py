@@ -5,7 +5,7 @@ import pytest
 import tomli_w
 
 from bflnode.consensus.chain.task import Exclusion
-from bflnode.consensus.store.tables import SETTLED, all_tasks
+from bflnode.consensus.state.tables import SETTLED, all_tasks
 from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.data.splitting import subkey
 from bflnode.fl.recipes.runner.generators import seed_secretly

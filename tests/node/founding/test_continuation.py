@@ -21,8 +21,8 @@ from bflnode.consensus.chain.genesis import (
 )
 from bflnode.consensus.codec.types import TOKEN, AccountId, BlockId
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.store.membership import is_members_only
-from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.state.membership import is_members_only
+from bflnode.consensus.state.tree import StateTree
 from bflnode.consensus.tendermint.messages import SignVote
 from bflnode.node.config.home import Home, read_genesis
 from bflnode.node.founding.continuation import Continuation, FoundingError, check_continuation

@@ -9,7 +9,7 @@ import pytest
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.store.membership import admission_obstacle, is_bonding_closed, is_served, voting_members
+from bflnode.consensus.state.membership import admission_obstacle, is_bonding_closed, is_served, voting_members
 from bflnode.node.config.account_names import read_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration

@@ -8,7 +8,7 @@ import pytest
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.store.membership import is_bonding_closed, voting_members
+from bflnode.consensus.state.membership import is_bonding_closed, voting_members
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.founding.continued_genesis import continued_genesis

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.state.tables import current_validators
 from bflnode.node.commands.console.addresses import change_address, request_dial_back
 from bflnode.node.commands.operations.invitation import join_by_invitation
 from bflnode.node.commands.operations.new_home import JoinRequest

@@ -12,8 +12,8 @@ import trio
 
 from bflnode.consensus.chain.transaction import Action, ActionKind, Decide
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.store.membership import governance, voting_members
-from bflnode.consensus.store.tables import ACCOUNTS, current_validators
+from bflnode.consensus.state.membership import governance, voting_members
+from bflnode.consensus.state.tables import ACCOUNTS, current_validators
 from bflnode.node.commands.operations.invitation import join_by_invitation
 from bflnode.node.commands.operations.new_home import JoinRequest
 from bflnode.node.config.home import Home, HomeError

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.store.membership import governance
+from bflnode.consensus.state.membership import governance
 from bflnode.node.commands.console.options import CommandError
 from bflnode.node.commands.operations.invitation import join_by_invitation
 from bflnode.node.commands.operations.new_home import JoinRequest

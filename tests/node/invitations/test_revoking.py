@@ -8,7 +8,7 @@ import pytest
 from bflnode.consensus.chain.transaction import Action, ActionKind, Decide
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.governance.decisions import check_draft
-from bflnode.consensus.store.membership import governance, is_removed
+from bflnode.consensus.state.membership import governance, is_removed
 from bflnode.node.bft.transaction_relay import REFUSED_RATE
 from bflnode.node.config.home import Home
 from bflnode.node.p2p.messages import Batch

@@ -4,7 +4,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.config.settings import change_settings
 from bflnode.node.diagnosis.debug_dump import write_dump
 from bflnode.node.diagnosis.doctor import inspect_node

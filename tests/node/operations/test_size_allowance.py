@@ -7,7 +7,7 @@ import pytest
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.terms import BFLN_TERMS, SHAPLEY_TERMS, terms_in_force, unsupported_term
-from bflnode.consensus.economy.contribution import size_allowances
+from bflnode.consensus.economy.shapley import size_allowances
 
 ASKED = replace(SHAPLEY_TERMS, has_size_allowance=True)
 

@@ -9,7 +9,7 @@ import trio
 
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import Signature
-from bflnode.consensus.store.tables import current_edition
+from bflnode.consensus.state.tables import current_edition
 from bflnode.node.p2p import peers as limits
 from bflnode.node.p2p.address_book import MAX_PER_SOURCE
 from bflnode.node.p2p.messages import ABOUT, HELLO, MAX_ABOUT_BYTES, AboutAnswer, AboutRequest, Hello, hello_payload

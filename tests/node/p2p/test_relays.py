@@ -11,7 +11,7 @@ import trio
 from bflnode.consensus.chain.block import NIL, VoteKind, sign_vote
 from bflnode.consensus.chain.transaction import Transfer
 from bflnode.consensus.codec.blob import CHUNK_BYTES, manifest_of
-from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.state.tables import current_validators
 from bflnode.consensus.tendermint.messages import ROUNDS_AHEAD
 from bflnode.node.bft.status_exchange import StatusExchange
 from bflnode.node.bft.transaction_relay import TransactionRelay

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.terms import RecipeTraining
-from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
+from bflnode.consensus.state.tables import PARTICIPANTS, participant_key
 from bflnode.fl.data.manifest import ModuleSpec, TaskManifest
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.data.recipe_sandbox import ModelBuildError

@@ -14,8 +14,8 @@ import pytest
 from bflnode import load_model
 from bflnode.consensus.chain.genesis import format_genesis
 from bflnode.consensus.chain.transaction import TaskPublish
-from bflnode.consensus.economy._successor import successor_id
-from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
+from bflnode.consensus.economy.repetition import successor_id
+from bflnode.consensus.state.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
 from bflnode.node.cli import bflnode
 from bflnode.node.config.settings import change_settings

@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.commands.operations import founding
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings

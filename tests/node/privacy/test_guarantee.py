@@ -7,8 +7,8 @@ import pytest
 from bflnode.consensus.chain.task import Participant, TaskStatus
 from bflnode.consensus.chain.terms import BFLN_TERMS, Terms
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
-from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
-from bflnode.consensus.store.tree import StateView
+from bflnode.consensus.state.tables import PARTICIPANTS, TASKS, participant_key
+from bflnode.consensus.state.tree import StateView
 from bflnode.fl.dp.accounting import COUNT_COST, cost_at, delta_of
 from bflnode.node.api.chain_types import PrivacyBudget
 from bflnode.node.privacy.budget_text import budget_text

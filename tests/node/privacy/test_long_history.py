@@ -7,7 +7,7 @@ from operator import add
 
 import pytest
 
-from bflnode.consensus.store.tree import StateView
+from bflnode.consensus.state.tree import StateView
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.accounting.budget import EVERY_BUDGET, balance, unaccounted_tasks
 from bflnode.node.privacy.accounting.recovery import recover

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from bflnode.consensus.store.tables import ABSTENTIONS
+from bflnode.consensus.state.tables import ABSTENTIONS
 from bflnode.node.commands.datasets import approval
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import LOCAL_REASON, PublicMethods

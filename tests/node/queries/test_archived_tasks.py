@@ -13,8 +13,8 @@ from bflnode.consensus.codec.types import BlockId
 from bflnode.consensus.lightclient.proof_file import ArchivedClaim, ResultClaim, check_proof, decode_proof, encode_proof
 from bflnode.consensus.lightclient.verifier import Clock, Trust
 from bflnode.consensus.rounds.sums import sum_outputs
-from bflnode.consensus.store.archive import SUMMARIES, archived_tasks, task_entries
-from bflnode.consensus.store.tables import SETTLED, all_tasks, settled_key
+from bflnode.consensus.state.archive import SUMMARIES, archived_tasks, task_entries
+from bflnode.consensus.state.tables import SETTLED, all_tasks, settled_key
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.audit.payouts import audit_payouts
 from bflnode.node.audit.verify import verify_chain

@@ -6,8 +6,8 @@ import pytest
 
 from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.store.tables import ABSTENTIONS, PARTICIPANTS, Abstention, participant_key
-from bflnode.consensus.store.tree import StateView
+from bflnode.consensus.state.tables import ABSTENTIONS, PARTICIPANTS, Abstention, participant_key
+from bflnode.consensus.state.tree import StateView
 from bflnode.node.api.attendance_types import absence_groups
 from bflnode.node.commands.console._waiting_text import awaited_text, missing_text
 from bflnode.node.commands.console.members import Labels

@@ -8,7 +8,7 @@ import pytest
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Reason
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.api.attendance_types import BARRED, absence_groups
 from bflnode.node.runtime.round_log import RoundLog
 from bflnode.node.state import _task_reputation

@@ -12,8 +12,8 @@ from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.ledger import next_deadline_ms
-from bflnode.consensus.store.tables import current_round
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
+from bflnode.consensus.state.tables import current_round
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
 from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.queries.rewards import rewards_json
 from bflnode.node.queries.tasks import task_line

@@ -10,8 +10,8 @@ from bflnode.consensus.chain.task import Exclusion, SettledRound
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN, AccountId
-from bflnode.consensus.economy.rewards import bfln_payout
-from bflnode.consensus.store.tables import SETTLED
+from bflnode.consensus.economy.cluster_pay import bfln_payout
+from bflnode.consensus.state.tables import SETTLED
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.queries.rounds import why_void

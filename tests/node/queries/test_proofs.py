@@ -25,7 +25,7 @@ from bflnode.consensus.lightclient.proof_file import (
     encode_proof,
 )
 from bflnode.consensus.lightclient.verifier import ANY_AGE_MS, Clock, Trust
-from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.state.tables import current_validators
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.config.home import Home
 from bflnode.node.queries.inspector import ChainQueries, Sources

@@ -11,8 +11,8 @@ from bflnode.consensus.chain.terms import Election
 from bflnode.consensus.chain.transaction import Fault, TaskCancel
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.consensus.rounds.clustering import triangle_from_matrix
-from bflnode.consensus.store.tables import SETTLED, settled_key
+from bflnode.consensus.rounds.clustering.spectral import triangle_from_matrix
+from bflnode.consensus.state.tables import SETTLED, settled_key
 from bflnode.node.api.round_view import RoundView
 from bflnode.node.commands.console.members import Labels
 from bflnode.node.commands.ledger.round_text import render_round

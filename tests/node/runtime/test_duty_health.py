@@ -10,8 +10,8 @@ from bflnode.consensus.chain.genesis import NO_ADMISSION_KEY
 from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING, Phase, TaskStatus
 from bflnode.consensus.chain.transaction import Action, ActionKind
 from bflnode.consensus.rounds.duties import Aggregate
-from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
-from bflnode.consensus.store.tree import StateView
+from bflnode.consensus.state.tables import PARTICIPANTS, all_tasks, participant_key
+from bflnode.consensus.state.tree import StateView
 from bflnode.consensus.validators.staking import genesis_stakes
 from bflnode.node.duties import runner
 from bflnode.node.duties.failures import FailureLog

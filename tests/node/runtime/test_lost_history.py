@@ -10,7 +10,7 @@ import trio
 
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.store.tables import TASKS
+from bflnode.consensus.state.tables import TASKS
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.rebuilt_home import load_origin
 from bflnode.node.queries.analyses import with_membership

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
+from bflnode.consensus.state.tables import PARTICIPANTS, TASKS, participant_key
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.rebuilt_home import is_on_hold, load_origin, record_origin
 from bflnode.node.runtime.node import Node

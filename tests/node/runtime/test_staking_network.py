@@ -15,7 +15,7 @@ from bflnode.consensus.chain.transaction import Bond, Transfer, Unjail
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, BlockId
 from bflnode.consensus.ledger import assert_supply
-from bflnode.consensus.store.tables import ACCOUNTS, current_validators, stake_of
+from bflnode.consensus.state.tables import ACCOUNTS, current_validators, stake_of
 from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
 from bflnode.node.p2p.messages import VOTES
 from bflnode.node.queries.inspector import ChainQueries, Sources

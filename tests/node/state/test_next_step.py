@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.store.tables import TASKS
+from bflnode.consensus.state.tables import TASKS
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.scoring.verdict import Measured, compare_with_alone
 from bflnode.fl.tables.schemas.schema import Schema

@@ -12,8 +12,8 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.economy.reputation import NEW
 from bflnode.consensus.rounds.registration import BROKEN_TO_LEAVE, register
-from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
-from bflnode.consensus.store.task_tables import REPUTATIONS, book_key
+from bflnode.consensus.state.tables import PARTICIPANTS, participant_key
+from bflnode.consensus.state.task_tables import REPUTATIONS, book_key
 from bflnode.node.commands.console.task_report import render_task
 from bflnode.node.queries.tasks import Roster, task_json
 from bflnode.node.runtime.duty_health import missing_site_findings

@@ -7,7 +7,7 @@ import trio
 
 from bflnode.consensus.chain.task import LearningRound, TaskStatus
 from bflnode.consensus.chain.transaction import Available
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime.node import Node
 from bflnode.storage.blob_store import Quota

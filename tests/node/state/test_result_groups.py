@@ -7,8 +7,8 @@ import pytest
 from bflnode.consensus.chain.specification import Similarity, StrategyId
 from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.store.archive import archived_tasks
-from bflnode.consensus.store.tables import TASKS
+from bflnode.consensus.state.archive import archived_tasks
+from bflnode.consensus.state.tables import TASKS
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.commands.proofs.proof_report import proven_facts
 from bflnode.node.queries.reader import open_reader

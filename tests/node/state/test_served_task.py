@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.chain.sum_terms import Method
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import open_reader

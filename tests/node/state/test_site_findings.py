@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.chain.screen_records import SumMeasurement
-from bflnode.consensus.rounds._sum_bounds import vector_verdict
+from bflnode.consensus.rounds.screening.sum_bounds import vector_verdict
 from bflnode.node.config.home import Home
 from bflnode.node.queries.rounds import round_json
 from bflnode.node.queries.task_remarks import earlier_remarks, task_remarks

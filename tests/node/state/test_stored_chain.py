@@ -5,7 +5,7 @@ from pathlib import Path
 import plyvel
 import pytest
 
-from bflnode.consensus.store.tables import ACCOUNTS, Account
+from bflnode.consensus.state.tables import ACCOUNTS, Account
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.state.stored_chain import ReplayFaultError, open_store, replay, stopped
 from bflnode.storage.blob_store import BlobStore

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.node.pages.steward_views import StewardViews
 from bflnode.node.privacy.datasets.store import DatasetStore

@@ -7,7 +7,7 @@ import pytest
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.label_warnings import record_warning
 from bflnode.node.state._round_findings import SUMS_NORM

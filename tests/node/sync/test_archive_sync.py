@@ -9,8 +9,8 @@ import trio
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.store.archive import ARCHIVED_TABLES, SUMMARIES, task_entries
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.archive import ARCHIVED_TABLES, SUMMARIES, task_entries
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.privacy.context import ContextReader
 from bflnode.node.sync import archive_sync, state_sync

@@ -18,7 +18,7 @@ from bflnode.node.sync.chain_transfer import (
     import_chain,
     open_archive,
 )
-from bflnode.storage.archive import ArchiveError, ArchiveHead, ArchiveReader, ArchiveWriter
+from bflnode.storage.chain_export import ArchiveError, ArchiveHead, ArchiveReader, ArchiveWriter
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import StorageError
 from tests.consensus.harness import Harness, learned

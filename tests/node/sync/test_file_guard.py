@@ -10,8 +10,8 @@ import trio
 from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.codec.blob import CHUNK_BYTES, manifest_of
 from bflnode.consensus.rounds.duties import AcceptTask, FetchAndVote
-from bflnode.consensus.store.archive import is_archived
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.archive import is_archived
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.clock import now_ms
 from bflnode.node.duties import acceptance, validator
 from bflnode.node.duties.errors import CannotFulfilError

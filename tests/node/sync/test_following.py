@@ -10,7 +10,7 @@ import trio
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.transaction import Bond, Transfer, Unbond, sign_transaction
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.state.tables import current_validators
 from bflnode.node.bft import transaction_relay
 from bflnode.node.p2p import relays
 from bflnode.node.p2p.messages import CERTIFICATES, FINALS, HELLO, PROPOSALS, STATUS, VOTES, FinalBlock, PushedBlock

@@ -12,7 +12,7 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.keys import account_text, admission_payload
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.governance.decisions import decision_payload
-from bflnode.consensus.store.membership import is_removed
+from bflnode.consensus.state.membership import is_removed
 from bflnode.node.p2p.messages import (
     ABOUT,
     HELLO,

@@ -13,7 +13,7 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlockId
 from bflnode.consensus.lightclient.verifier import Clock as LightClock
 from bflnode.consensus.lightclient.verifier import LightChain, Trust, verify_light_chain
-from bflnode.consensus.store.snapshot import MAX_SNAPSHOT_BYTES, Snapshot
+from bflnode.consensus.state.snapshot import MAX_SNAPSHOT_BYTES, Snapshot
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.cli import bflnode

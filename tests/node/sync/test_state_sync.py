@@ -15,8 +15,8 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId, BlockId
 from bflnode.consensus.lightclient.verifier import Trust, make_light_chain
-from bflnode.consensus.store.snapshot import Snapshot, read_entries, write_entries
-from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.state.snapshot import Snapshot, read_entries, write_entries
+from bflnode.consensus.state.tables import current_validators
 from bflnode.node import clock as node_clock
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration

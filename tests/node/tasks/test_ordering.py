@@ -9,7 +9,7 @@ import pytest
 
 from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.rounds.publication import PUBLISHING_PRICE
-from bflnode.consensus.store.tables import ACCOUNTS, all_tasks
+from bflnode.consensus.state.tables import ACCOUNTS, all_tasks
 from bflnode.node.runtime.node import Node
 from tests.fl.recipes.tiny import tiny_recipe
 from tests.node.command_line import complaint

@@ -13,9 +13,9 @@ from bflnode.consensus.chain.terms import BFLN_TERMS, Pay, Terms, terms_in_force
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.rounds.duties import AcceptTask, Admit, Register
-from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
-from bflnode.consensus.store.task_tables import REPUTATIONS, ReputationEntry, book_key
-from bflnode.consensus.store.tree import StateView
+from bflnode.consensus.state.tables import PARTICIPANTS, TASKS, participant_key
+from bflnode.consensus.state.task_tables import REPUTATIONS, ReputationEntry, book_key
+from bflnode.consensus.state.tree import StateView
 from bflnode.node.config.settings import Tasks
 from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry, PrivacyLedger
 from bflnode.node.tasks.policy import TaskPolicy, longest_round_ms

@@ -12,10 +12,10 @@ import trio
 from bflnode.consensus.chain.task import SettledRound, TaskStatus
 from bflnode.consensus.chain.transaction import TaskPublish, TaskValue
 from bflnode.consensus.codec.types import Hash
-from bflnode.consensus.economy.contribution import TOLERANCE, packed, unpacked
+from bflnode.consensus.economy.shapley import TOLERANCE, packed, unpacked
 from bflnode.consensus.rounds.duties import ValueModels
-from bflnode.consensus.store.tables import TASKS, all_tasks
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, ShapleyValue
+from bflnode.consensus.state.tables import TASKS, all_tasks
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, ShapleyValue
 from bflnode.node.duties.valuation import ShapleyEvaluator
 from bflnode.node.keys.sealing import seal
 from bflnode.node.runtime.node import Node

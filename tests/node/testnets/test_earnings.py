@@ -1,7 +1,7 @@
 """What an account earned and why: sums that are its balance, and a few words that are true."""
 
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.store.tables import SETTLED
+from bflnode.consensus.state.tables import SETTLED
 from bflnode.node.testnets.earnings import Earnings, earnings_of
 from tests.consensus.economy.contract_harness import ORDER, VALUED_TERMS, ordered
 from tests.consensus.harness import Harness

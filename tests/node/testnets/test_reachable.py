@@ -9,8 +9,8 @@ import trio
 
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.store.membership import is_members_only, is_served
-from bflnode.consensus.store.tables import ACCOUNTS, PARTICIPANTS, all_tasks, participant_key
+from bflnode.consensus.state.membership import is_members_only, is_served
+from bflnode.consensus.state.tables import ACCOUNTS, PARTICIPANTS, all_tasks, participant_key
 from bflnode.fl.data.samples import load_shard
 from bflnode.node.commands.operations import _testnet_guests
 from bflnode.node.commands.operations.invitation import join_by_invitation

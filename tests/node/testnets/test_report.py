@@ -13,11 +13,11 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import TOKEN, BlobId
-from bflnode.consensus.economy.contribution import packed, unpacked
+from bflnode.consensus.economy.shapley import packed, unpacked
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, Account
-from bflnode.consensus.store.task_tables import VALUATIONS
-from bflnode.consensus.store.tree import StateView
+from bflnode.consensus.state.tables import ACCOUNTS, SETTLED, TASKS, Account
+from bflnode.consensus.state.task_tables import VALUATIONS
+from bflnode.consensus.state.tree import StateView
 from bflnode.node.commands.operations.report_text import print_report
 from bflnode.node.config.home import make_home
 from bflnode.node.state.journal import Journal

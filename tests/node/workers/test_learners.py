@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from bflnode.consensus.economy.contribution import MAX_LOSS
+from bflnode.consensus.economy.shapley import MAX_LOSS
 from bflnode.fl.aggregate.coalitions import Coalitions
 from bflnode.fl.models.task_model import RecipeModel
 from bflnode.fl.recipes.learner import trial

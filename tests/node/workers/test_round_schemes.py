@@ -11,7 +11,7 @@ from bflnode.consensus.chain.task import Aggregation
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.chain.transaction import AggregateBody, Slot, SumOutcome
 from bflnode.consensus.rounds.sums import sum_outputs
-from bflnode.consensus.store.tables import SETTLED
+from bflnode.consensus.state.tables import SETTLED
 from bflnode.fl.sums.ring import SpoiltSumError
 from bflnode.node.audit.reexecution import AggregationAudit, FaultError
 from bflnode.node.workers.round_schemes import RoundInputs, WrongOutput, WrongSimilarity, round_scheme

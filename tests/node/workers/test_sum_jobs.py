@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from bflnode.consensus.economy.contribution import approximate_shapley_values, coalitions, is_complete, packed
+from bflnode.consensus.economy.shapley import approximate_shapley_values, coalitions, is_complete, packed
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.newton import newton_engine

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from benchmarks.tabular_network import EPSILON, played_rounds, run_task
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
-from bflnode.consensus.economy.contribution import approximate_shapley_values, coalitions, is_complete, packed
+from bflnode.consensus.economy.shapley import approximate_shapley_values, coalitions, is_complete, packed
 from bflnode.fl.data.samples import LabelledData, Shard, concatenated
 from bflnode.fl.models._gam import Gam, gam_outputs
 from bflnode.fl.models.architectures import architecture

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.encoders import fetching, installed_encoders
 from bflnode.fl.encoders.checkpoint import read_checkpoint
 from bflnode.fl.encoders.store import store_folder

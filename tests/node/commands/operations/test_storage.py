@@ -10,7 +10,7 @@ from pathlib import Path
 import plyvel
 import pytest
 
-from bflnode.consensus.store.tables import ACCOUNTS, Account
+from bflnode.consensus.state.tables import ACCOUNTS, Account
 from bflnode.node.config.home import Home
 from bflnode.storage.home_lock import HomeLock
 from tests.consensus.harness import Harness

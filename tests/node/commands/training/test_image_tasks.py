@@ -8,7 +8,7 @@ import pytest
 from PIL import Image
 
 import bflnode
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.api.site_model_types import NextStep
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.privacy.datasets.store import DatasetStore

@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.node.commands.training.publish_settings import publish_settings
 from bflnode.node.config.home import Home

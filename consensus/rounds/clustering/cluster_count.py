@@ -17,12 +17,15 @@ import numpy as np
 from bflnode.consensus.chain.task import Exclusion, LearningRound, Participant, Task
 from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, BlobId
-from bflnode.consensus.store.membership import current_key
-from bflnode.consensus.store.task_tables import CLUSTER_HISTORIES, ClusterHistory, ComparedSite
-from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.membership import current_key
+from bflnode.consensus.state.task_tables import CLUSTER_HISTORIES, ClusterHistory, ComparedSite
+from bflnode.consensus.state.tree import StateReader
+from bflnode.consensus.state.workspace import Workspace
 
-from .clustering import (
+from .base_models import allowed_clusters, successors
+from .roster import Roster, place_uncompared, round_roster
+from .separation import find_groups, mean_between, pair_range, separation
+from .spectral import (
     SIMILARITY_ONE,
     Integers,
     by_first_appearance,
@@ -32,9 +35,6 @@ from .clustering import (
     spectral_partitions,
     triangle_from_matrix,
 )
-from .groups.bases import allowed_clusters, successors
-from .groups.roster import Roster, place_uncompared, round_roster
-from .groups.separation import find_groups, mean_between, pair_range, separation
 
 CONVERGED_SIMILARITY = 2_000
 """A round weighs the excess of its median nearest-peer similarity over this. Below it, updates mostly fit each site's

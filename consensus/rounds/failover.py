@@ -9,11 +9,11 @@ from bflnode.consensus.chain.specification import ProbeMode
 from bflnode.consensus.chain.task import LearningRound, Phase
 from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.workspace import EventKind, Workspace
+from bflnode.consensus.state.workspace import EventKind, Workspace
 from bflnode.consensus.validators.leaders import head_start_ms
 
-from .aggregators import miss_turn, with_election
 from .copies import remember_models
+from .election import miss_turn, with_election
 from .settlement import void
 from .stragglers import restart
 

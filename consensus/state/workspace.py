@@ -15,17 +15,7 @@ from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.types import AccountId, Amount, Hash
 
 from .membership import add_to_pool, current_key, is_removed
-from .tables import (
-    ACCOUNTS,
-    NO_STAKE,
-    ROUNDS,
-    STAKES,
-    TASKS,
-    Account,
-    Stake,
-    current_rules,
-    running_rounds,
-)
+from .tables import ACCOUNTS, NO_STAKE, ROUNDS, STAKES, TASKS, Account, Stake, current_rules, running_rounds
 from .tree import Changes, StateReader, StateView
 
 

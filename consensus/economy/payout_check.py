@@ -15,13 +15,13 @@ from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.chain.terms import LOSS_BYTES, Terms
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, Amount
-from bflnode.consensus.store.tables import SETTLED
-from bflnode.consensus.store.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tables import SETTLED
+from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation
+from bflnode.consensus.state.tree import StateReader
 
-from .contribution import approximate_shapley_values, expected_losses, is_complete, unpacked
-from .division import Share, earning_positions, expected_division
-from .valuation import due_payment, players, unpaid_players, valued_rounds
+from .round_pay import Share, earning_positions, expected_division
+from .shapley import approximate_shapley_values, expected_losses, is_complete, unpacked
+from .shapley_phases import due_payment, players, unpaid_players, valued_rounds
 
 Numbers: TypeAlias = Mapping[str, int]
 """Numbers of a payout by their names, in the order in which they follow from each other."""

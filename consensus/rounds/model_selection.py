@@ -16,9 +16,9 @@ from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import MAX_INTEGER, BlobId
-from bflnode.consensus.store.tables import METRICS, settled_key
-from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.tables import METRICS, settled_key
+from bflnode.consensus.state.tree import StateReader
+from bflnode.consensus.state.workspace import Workspace
 
 from .sums import has_failed, previous_round
 

@@ -12,11 +12,11 @@ from bflnode.consensus.chain.screen_records import ScreenedUpdate
 from bflnode.consensus.chain.task import Aggregation, LearningRound, Task, held_classes
 from bflnode.consensus.chain.terms import NO_BLOB, has_stable_groups
 from bflnode.consensus.codec.types import AccountId, BlobId
-from bflnode.consensus.rounds.clustering import by_first_appearance
 from bflnode.consensus.rounds.sums import previous_round
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tree import StateReader
 
-from .bases import successors
+from .base_models import successors
+from .spectral import by_first_appearance
 
 
 @dataclass(frozen=True, slots=True)

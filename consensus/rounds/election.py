@@ -17,7 +17,7 @@ from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.reputation import POINT, reputation_score
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.tables import (
     QUEUE,
     TASKS,
     Queue,
@@ -26,12 +26,12 @@ from bflnode.consensus.store.tables import (
     current_validators,
     task_beacon,
 )
-from bflnode.consensus.store.task_tables import TASK_QUEUES
-from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.state.task_tables import TASK_QUEUES
+from bflnode.consensus.state.tree import StateReader
+from bflnode.consensus.state.workspace import Workspace
 from bflnode.consensus.validators.leaders import acting_aggregators, draw_aggregators, head_start_ms
 
-from .clustering import distances_to_means, matrix_from_triangle
+from .clustering.spectral import distances_to_means, matrix_from_triangle
 
 
 def packing_queue(reader: StateReader, task: Task) -> tuple[AccountId, ...]:

@@ -7,11 +7,11 @@ a requester could have the models, and its tokens back, by a few silent friends.
 
 from bflnode.consensus.chain.task import Exclusion, LearningRound, Phase, Task
 from bflnode.consensus.codec.frozen import replace
-from bflnode.consensus.store.tables import current_validators
-from bflnode.consensus.store.workspace import EventKind, Workspace
+from bflnode.consensus.state.tables import current_validators
+from bflnode.consensus.state.workspace import EventKind, Workspace
 
-from .aggregators import with_election
 from .availability import available_models
+from .election import with_election
 
 
 def note_available(current: LearningRound) -> LearningRound:

@@ -14,7 +14,7 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import WHOLE, Pay, Terms
 from bflnode.consensus.codec.types import Amount
 
-from .rewards import bfln_payout
+from .cluster_pay import bfln_payout
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,13 +10,7 @@ from itertools import combinations, combinations_with_replacement
 
 import numpy as np
 
-from bflnode.consensus.rounds.clustering import (
-    SIMILARITY_ONE,
-    Integers,
-    members_by_label,
-    spectral_partitions,
-    upper_triangle,
-)
+from .spectral import SIMILARITY_ONE, Integers, members_by_label, spectral_partitions, upper_triangle
 
 MIN_RATIO = 4
 """The separation that creates a further group, in standard deviations of the residual similarities."""

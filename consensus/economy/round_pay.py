@@ -13,8 +13,8 @@ from bflnode.consensus.chain.task import RoundClient, SettledClient, SettledRoun
 from bflnode.consensus.chain.terms import Pay, Terms
 from bflnode.consensus.codec.types import Amount
 
-from .payment import fallback_pay, round_payment
-from .rewards import bfln_payout
+from .cluster_pay import bfln_payout
+from .shapley_pay import fallback_pay, round_payment
 
 
 class Share(NamedTuple):

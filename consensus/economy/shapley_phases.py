@@ -21,8 +21,8 @@ from bflnode.consensus.chain.transaction import TaskJudge, TaskUnseal, TaskValue
 from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, Amount, Hash
-from bflnode.consensus.store.clock import passed_ms
-from bflnode.consensus.store.tables import (
+from bflnode.consensus.state.clock import passed_ms
+from bflnode.consensus.state.tables import (
     ACCOUNTS,
     ADMISSION_POOL,
     PARTICIPANTS,
@@ -33,7 +33,7 @@ from bflnode.consensus.store.tables import (
     settled_key,
     task_beacon,
 )
-from bflnode.consensus.store.task_tables import (
+from bflnode.consensus.state.task_tables import (
     SHAPLEY_VALUES,
     VALUATIONS,
     VALUING,
@@ -44,14 +44,14 @@ from bflnode.consensus.store.task_tables import (
     ShapleyValue,
     Stage,
 )
-from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.store.workspace import EventKind, Workspace
+from bflnode.consensus.state.tree import StateReader
+from bflnode.consensus.state.workspace import EventKind, Workspace
 from bflnode.consensus.validators.leaders import draw_aggregators
 
-from .contribution import RoundPlayers, Unpaid, approximate_shapley_values, is_complete
-from .payment import FinalPayment, final_payment
 from .reputation import note_task, settled_rounds
 from .scheduling import leave_task
+from .shapley import RoundPlayers, Unpaid, approximate_shapley_values, is_complete
+from .shapley_pay import FinalPayment, final_payment
 
 ValuationBody: TypeAlias = TaskUnseal | TaskValue | TaskJudge
 

@@ -16,7 +16,7 @@ from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.sums import previous_round
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.tree import StateReader
 
 FIRST_SPLIT_ROUND = 3
 """Clusters that have parted rarely merge again, and the first two rounds mostly show label skew."""

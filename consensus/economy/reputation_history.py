@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.consensus.store.membership import current_key, lineage
-from bflnode.consensus.store.tables import all_tasks
-from bflnode.consensus.store.task_tables import OPEN_TASKS, SHAPLEY_VALUES, VALUATIONS, ReputationEntry
-from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.state.membership import current_key, lineage
+from bflnode.consensus.state.tables import all_tasks
+from bflnode.consensus.state.task_tables import OPEN_TASKS, SHAPLEY_VALUES, VALUATIONS, ReputationEntry
+from bflnode.consensus.state.tree import StateReader
 
 from .reputation import NEW, TaskConduct, advanced, earned, entry_after, entry_at, shown_by
 from .scheduling import ENDED

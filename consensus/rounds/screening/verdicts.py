@@ -36,15 +36,15 @@ from bflnode.consensus.chain.transaction import AggregateBody, ScreenedAggregate
 from bflnode.consensus.codec.frozen import replace
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
-from bflnode.consensus.store.tree import StateReader
-from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.rounds.clustering.base_models import only_warned, previous_base
+from bflnode.consensus.rounds.sums import previous_round
+from bflnode.consensus.state.tables import PARTICIPANTS, participant_key
+from bflnode.consensus.state.tree import StateReader
+from bflnode.consensus.state.workspace import Workspace
 
-from ._sum_bounds import judge_sums
-from .groups.bases import only_warned, previous_base
 from .label_check import failing_sites, label_report
 from .opposition import AGREEING, is_learning, mark_opposed
-from .sums import previous_round
+from .sum_bounds import judge_sums
 
 MIN_SITES = 3
 """The minimum for screening: with two updates, either could be the faulty one."""

@@ -24,8 +24,8 @@ from benchmarks.scorecard.__main__ import use_one_thread
 from benchmarks.scorecard.cases import Case, load, partition
 from benchmarks.scorecard.grid.sum_sites import Consortium
 from benchmarks.scorecard.grid.sum_task import Memo, Setup, SumRun, honest_sites
-from bflnode.fl.scoring._mean_check import check_mean
-from bflnode.fl.sums._table_outputs import OUTPUTS
+from bflnode.fl.scoring.mean_check import check_mean
+from bflnode.fl.sums.table_outputs import OUTPUTS
 
 SKEWED = {
     name: Case("table", f"amounts/{name}.csv", "random", sizes=(rows,) * 5)

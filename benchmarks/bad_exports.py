@@ -20,11 +20,11 @@ import numpy as np
 import pandas as pd
 
 from bflnode.consensus.chain.sum_terms import LATEST_VERSION
+from bflnode.fl.analyses.report import findings
+from bflnode.fl.analyses.staged.engine import StagedEngine
+from bflnode.fl.analyses.staged.site_rules import SiteRules
 from bflnode.fl.data.samples import EXACT_TARGET, LabelledData, Shard
-from bflnode.fl.sums.analyses.report import findings
-from bflnode.fl.sums.analyses.staged.engine import StagedEngine
-from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
-from bflnode.fl.sums.analysis_registry import ITERATIVE_ROUNDS
+from bflnode.fl.formulas.analysis_registry import ITERATIVE_ROUNDS
 from bflnode.fl.sums.engine import RoundResult, RoundStart
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import SumTask

@@ -13,7 +13,7 @@ first, their sum is infinite, and the similarity 0.
 
 import numpy as np
 
-from bflnode.fl.aggregate.prototypes import correlation_matrix, prototypes
+from bflnode.fl.aggregate.paa_prototypes import correlation_matrix, prototypes
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.weights import parse, serialize
 

@@ -19,7 +19,7 @@ from sklearn.cluster import SpectralClustering
 from sklearn.metrics import adjusted_rand_score
 
 from bflnode.consensus.rounds.clustering.spectral import SIMILARITY_ONE, cluster
-from bflnode.fl.aggregate.prototypes import choose_probe
+from bflnode.fl.aggregate.paa_prototypes import choose_probe
 from bflnode.fl.aggregate.robust import RobustRule
 from bflnode.fl.methods.method import AggregationInput, ClientContext, ClientUpdate
 from bflnode.fl.methods.paa import Paa

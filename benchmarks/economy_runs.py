@@ -23,7 +23,7 @@ from benchmarks.scorecard.nodes import model_inputs
 from bflnode.consensus.chain.task import Exclusion, SettledRound
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.economy.shapley import Coalition, approximate_shapley_values, coalitions, gains, packed
-from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.data.manifest import Preprocessing
 from bflnode.fl.data.samples import LabelledData, Shard, concatenated
 from bflnode.fl.encoders import resolve_encoder
@@ -32,7 +32,7 @@ from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.fl.simulation.client_round import ClientResult
 from bflnode.fl.simulation.population import population_of_sites
 from bflnode.fl.sums.contribution import newton_coalitions, validation_loss
-from bflnode.fl.sums.newton import DEFAULT_ROUNDS
+from bflnode.fl.sums.newton.engine import DEFAULT_ROUNDS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.arithmetic import moved
 from bflnode.fl.tensors.weights import Tensors

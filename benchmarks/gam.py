@@ -52,14 +52,14 @@ from benchmarks.scorecard.cases import (
 from benchmarks.scorecard.large import served_model, table_task
 from bflnode.fl.data.samples import LabelledData, Shard, concatenated, save_shard
 from bflnode.fl.dp.accounting import cost_at, epsilon_at
-from bflnode.fl.models._gam import GAM, cells
 from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.gam import GAM, cells
 from bflnode.fl.models.model_file import read_model
-from bflnode.fl.sums._gam.budget import DEFAULT_ROUNDS
-from bflnode.fl.sums._gam.engine import gam_engine
-from bflnode.fl.sums._table_outputs import OUTPUTS
+from bflnode.fl.sums.gam.budget import DEFAULT_ROUNDS
+from bflnode.fl.sums.gam.engine import gam_engine
+from bflnode.fl.sums.table_outputs import OUTPUTS
 from bflnode.fl.sums.task import MEAN_KEEPING_VERSION, SumTask
-from bflnode.fl.tables._gam_columns import gam_columns
+from bflnode.fl.tables.gam_columns import gam_columns
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.storage.durable import atomic_file

@@ -32,7 +32,7 @@ from bflnode.fl.data.partition import subset
 from bflnode.fl.data.samples import LabelledData, Shard, split_by_class
 from bflnode.fl.dp.accounting import CLIP, cost_at, delta_for, right_picks
 from bflnode.fl.dp.dp_sgd import Privacy, train_privately
-from bflnode.fl.methods.private import noise_multiplier
+from bflnode.fl.methods.dp_sgd import noise_multiplier
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.tables.encoding import encoded

@@ -66,13 +66,13 @@ from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
 from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.dp.accounting import DELTA, cost_at, epsilon_at
 from bflnode.fl.encoders import resolve_encoder
+from bflnode.fl.engines import engine_for
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
-from bflnode.fl.sums._gam.budget import METHOD, MIN_ROUNDS
+from bflnode.fl.sums.class_means.sums import EMBEDDING_NORM
 from bflnode.fl.sums.engine import RoundStart, Statistic
-from bflnode.fl.sums.heads.sums import EMBEDDING_NORM
-from bflnode.fl.sums.methods import engine_for
-from bflnode.fl.sums.newton_design import linear_model
+from bflnode.fl.sums.gam.budget import METHOD, MIN_ROUNDS
+from bflnode.fl.sums.newton.design import linear_model
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import Total, Vector, encode, total
 from bflnode.fl.sums.site_vector import parse_statistic
@@ -181,7 +181,7 @@ def plant(fault: Fault, patches: ExitStack) -> None:
         return np.eye(data.classes)[data.labels].T @ centred / VISITS
 
     if fault is Fault.UNCLIPPED:
-        patches.enter_context(patch("bflnode.fl.sums.heads.engine.class_sums", unclipped))
+        patches.enter_context(patch("bflnode.fl.sums.class_means.engine.class_sums", unclipped))
     elif fault is Fault.IGNORED_UNITS:
         patches.enter_context(patch("bflnode.node.workers.sum_jobs.load_shard", without_units))
     elif fault is not Fault.NONE:

@@ -21,15 +21,15 @@ from sklearn.metrics import log_loss, r2_score, roc_auc_score
 
 from benchmarks.tabular_data import SOURCES, load
 from bflnode.consensus.chain.sum_terms import LATEST_VERSION
+from bflnode.fl.analyses.private.engine import PrivateEngine
+from bflnode.fl.analyses.private.report import private_findings
+from bflnode.fl.analyses.results import Findings
 from bflnode.fl.data.samples import EXACT_TARGET, LabelledData, Shard, concatenated
 from bflnode.fl.dp.accounting import DELTA, cost_at
-from bflnode.fl.sums.analyses.results import Findings
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.newton_design import linear_model
+from bflnode.fl.sums.newton.design import linear_model
 from bflnode.fl.sums.noise import noisy_words
-from bflnode.fl.sums.private.engine import PrivateEngine
-from bflnode.fl.sums.private.report import private_findings
 from bflnode.fl.sums.ring import total
 from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.sums.task import SumTask

@@ -34,10 +34,10 @@ from bflnode.fl.encoders import load_encoder, resolve_encoder
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.scoring.evaluation import log_probabilities
+from bflnode.fl.sums.class_means.blend import blended, local_only
+from bflnode.fl.sums.class_means.engine import ClassMeansEngine
+from bflnode.fl.sums.class_means.sums import EMBEDDING_NORM
 from bflnode.fl.sums.engine import RoundResult
-from bflnode.fl.sums.heads.blend import blended, local_only
-from bflnode.fl.sums.heads.engine import ClassMeansEngine
-from bflnode.fl.sums.heads.sums import EMBEDDING_NORM
 from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.tensors.weights import Tensors
 

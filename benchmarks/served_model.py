@@ -27,13 +27,13 @@ from numpy.typing import NDArray
 from PIL import Image
 from torch import nn
 
-from bflnode.fl import runtime
+from bflnode.fl import torch_setup
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.samples import LabelledData, Shard, as_float, numbered_classes
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.models.inference import logits
 from bflnode.fl.models.networks import load_classifier
-from bflnode.fl.scoring.model_choice import choose_between
+from bflnode.fl.scoring.served_model_choice import choose_between
 from bflnode.fl.scoring.verdict import Measured
 from bflnode.fl.simulation.client_round import ClientJob, ClientResult, ClientRunner
 from bflnode.fl.simulation.population import Population, population_of_sites
@@ -107,7 +107,7 @@ class RecordingPlayer(ClientRunner):
 
 class RecordingPool(InProcessPool):
     def __init__(self, population: Population) -> None:
-        runtime.set_threads(1)
+        torch_setup.set_threads(1)
         self.player = RecordingPlayer(population)
 
     def play(self, jobs: Iterable[ClientJob]) -> Iterator[ClientResult]:

@@ -38,9 +38,9 @@ from benchmarks.tabular_data import SOURCES, TUNED, UNTUNED, load, split
 from benchmarks.tabular_network import COLLUDERS, Noise, engine_of, run_task
 from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.local import fine_tuned
-from bflnode.fl.sums.newton import DEFAULT_ROUNDS
-from bflnode.fl.sums.newton_design import linear_model
+from bflnode.fl.sums.newton.design import linear_model
+from bflnode.fl.sums.newton.engine import DEFAULT_ROUNDS
+from bflnode.fl.sums.newton.local import fine_tuned
 from bflnode.fl.sums.scoring import evaluate_linear, linear_outputs
 from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema

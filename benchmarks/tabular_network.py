@@ -8,10 +8,10 @@ from bflnode.fl.data.samples import Shard
 from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.dp.accounting import MIN_COUNT, noisy_count, task_cost
 from bflnode.fl.sums import ring
-from bflnode.fl.sums._gam.engine import GamEngine
+from bflnode.fl.sums.class_means.engine import ClassMeansEngine
 from bflnode.fl.sums.engine import RoundResult, RoundStart
-from bflnode.fl.sums.heads.engine import ClassMeansEngine
-from bflnode.fl.sums.newton import DEFAULT_ROUNDS, NewtonEngine, newton_engine
+from bflnode.fl.sums.gam.engine import GamEngine
+from bflnode.fl.sums.newton.engine import DEFAULT_ROUNDS, NewtonEngine, newton_engine
 from bflnode.fl.sums.noise import noisy_words, variance_share
 from bflnode.fl.sums.task import MEAN_KEEPING_VERSION, NEWTON, SumTask
 from bflnode.fl.tables.schemas.schema import Schema

@@ -4,9 +4,8 @@ Subclass `Method`, `Mechanism` or `Attack` in an experiment's rule file. A packa
 entry point group `bflnode.methods`. Importing this module imports torch.
 """
 
-from bflnode.fl.methods._bfln import Bfln
-from bflnode.fl.methods._mechanism import Mechanism
-from bflnode.fl.methods._wang import Wang
+from bflnode.fl.methods.bfln import Bfln
+from bflnode.fl.methods.mechanism import Mechanism
 from bflnode.fl.methods.method import (
     AggregationInput,
     AggregationResult,
@@ -20,6 +19,7 @@ from bflnode.fl.methods.method import (
     merged,
     same_for_all,
 )
+from bflnode.fl.methods.wang import Wang
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.simulation.attacks import Attack, AttackInput
 from bflnode.fl.tensors.weights import Tensors

@@ -11,7 +11,7 @@ It does not import PyTorch, and imports pandas only for a result that needs it. 
 
 from typing import TYPE_CHECKING
 
-from bflnode.fl.sums.analyses.regressions.inference import InferenceError
+from bflnode.fl.analyses.regressions.inference import InferenceError
 from bflnode.node.api.errors import UnreachableError
 from bflnode.node.reports.analysis_plots import Figure
 from bflnode.node.reports.result_table import ResultTable

@@ -150,10 +150,10 @@ def _save_coverage_after_each_job() -> None:
 
 
 def _preload() -> None:
-    from bflnode.fl import runtime
+    from bflnode.fl import torch_setup
     from bflnode.node.cli import bflnode
 
-    runtime.preload()
+    torch_setup.preload()
     gc.disable()  # until the launcher has frozen the imported objects
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("JE_ARROW_MALLOC_CONF", "background_thread:false")  # a launcher must have only one thread

@@ -29,7 +29,7 @@ from tests.waiting import SOON_S, eventually
 REAL_PYTHON = sys.executable
 """Before any test has replaced it."""
 
-RECIPE_IMPORTS = ("bflnode.fl.train.own_trial", "torch._dynamo")
+RECIPE_IMPORTS = ("bflnode.fl.train.own_check", "torch._dynamo")
 """The slow imports of most recipes that the fork server lacks."""
 
 CALLER = """\

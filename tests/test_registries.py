@@ -23,11 +23,11 @@ from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.ledger import genesis_state
 from bflnode.fl.aggregate.registry import COMBINATIONS, STRATEGIES
 from bflnode.fl.aggregate.strategies import ClusterAveraging
+from bflnode.fl.analyses.engine import AnalysisSteps
+from bflnode.fl.analyses.regression import Family
+from bflnode.fl.analyses.results import no_findings
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS, load
 from bflnode.fl.methods.registry import methods
-from bflnode.fl.sums.analyses.engine import AnalysisSteps
-from bflnode.fl.sums.analyses.regression import Family
-from bflnode.fl.sums.analyses.results import no_findings
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, load
 from bflnode.node.reports.analysis_tables import summary, title
 from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 from tests.consensus.chain.test_edition import genesis_with
@@ -119,7 +119,7 @@ def test_an_analysis_of_a_later_edition_is_an_unsupported_term(monkeypatch):
 
 def test_the_registries_import_neither_numpy_nor_torch():
     code = (
-        "import sys, bflnode.fl.aggregate.registry, bflnode.fl.sums.analysis_registry\n"
+        "import sys, bflnode.fl.aggregate.registry, bflnode.fl.formulas.analysis_registry\n"
         "print(sorted({'numpy', 'torch'} & sys.modules.keys()))"
     )
     assert subprocess.run([sys.executable, "-P", "-c", code], capture_output=True, check=True).stdout == b"[]\n"

@@ -69,7 +69,7 @@ class Method(IntEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MethodRules:
-    """The consensus rules of a method on sums. `fl.sums.analysis_registry` has the other properties of analyses.
+    """The consensus rules of a method on sums. `fl.formulas.analysis_registry` has the other properties of analyses.
 
     Attributes:
         is_enabled: reads the edition flag from which a task may choose the method.

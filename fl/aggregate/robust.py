@@ -15,8 +15,8 @@ from typing import TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.support._usage import Used, record
 from bflnode.fl.support.threads import grouped_map
+from bflnode.fl.support.usage import Used, record
 from bflnode.fl.tensors.arithmetic import by_chunks, mean, moved
 from bflnode.fl.tensors.parts import elements, sizes, spans
 from bflnode.fl.tensors.weights import Tensor, Tensors

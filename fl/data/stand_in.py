@@ -5,7 +5,7 @@ from typing import cast
 
 import numpy as np
 
-from ._dataset_inputs import without_statistics
+from .dataset_inputs import without_statistics
 from .samples import Inputs, LabelledData, Shard
 
 MIN_SAMPLES = 8

@@ -16,9 +16,9 @@ from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.support.archives import ARCHIVE_FAILURES, Member, tar_members, zip_members
 from bflnode.fl.support.progress import SYSTEM_NAMES, Progress, silent
 
-from ._pixels import PARSER_FAILURES
 from .file import IMAGE_SUFFIXES
 from .formats import REMEDIES, SIGNATURE_SIZE, full_suffix, is_dicom, refuse_unsupported
+from .pixels import PARSER_FAILURES
 
 MAX_IMAGE_FILE_SIZE = 64 * 2**20
 """Bytes of one image file: photographs have 10 MiB."""

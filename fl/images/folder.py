@@ -17,10 +17,10 @@ from bflnode.fl.data.samples import DatasetError, Shard, printable
 from bflnode.fl.models.architectures import MAX_SIDE
 from bflnode.fl.support.progress import Progress, silent
 
-from ._pixels import MAX_IMAGE_PIXELS
 from .intensity import Intensity
 from .labels import NO_LABELS, LabelOptions
 from .listing import ImageListing, list_images, list_unlabelled
+from .pixels import MAX_IMAGE_PIXELS
 from .reader import ImageFolder, ImageReader, Rows, require_channels
 
 MAX_IMAGES = 2_000_000

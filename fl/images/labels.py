@@ -11,10 +11,10 @@ from pathlib import Path, PurePosixPath
 from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.checks.rules import check_row_rules
-from bflnode.fl.tables.schemas._stored_mapping import StoredMapping
 from bflnode.fl.tables.schemas.labels import SEPARATOR, LabelRules, ReadLabels, read_labels
 from bflnode.fl.tables.schemas.mapping import NO_UNIT, NOTHING_ANSWERED, ColumnMapping
 from bflnode.fl.tables.schemas.persons import find_unit
+from bflnode.fl.tables.schemas.stored_mapping import StoredMapping
 from bflnode.fl.tables.schemas.translation import left_out_rows
 from bflnode.fl.tables.values.cells import as_text
 from bflnode.fl.tables.values.table import Column, Table, name_key, setting_for

@@ -12,13 +12,13 @@ import numpy as np
 from bflnode.fl.data.class_names import number_of, unknown
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.checks.mapped_cells import without_cells
-from bflnode.fl.tables.schemas._stored_mapping import with_no_unit
 from bflnode.fl.tables.schemas.labels import LabelRules, read_labels
 from bflnode.fl.tables.schemas.mapping import NO_UNIT, declares_no_unit
 from bflnode.fl.tables.schemas.persons import BLANK, hash_identifiers
+from bflnode.fl.tables.schemas.stored_mapping import with_no_unit
 from bflnode.fl.tables.values.table import Column, Kind
 
-from ._arrangement import IMAGE_FOLDERS, Arrangement, infer_arrangement
+from .arrangement import IMAGE_FOLDERS, Arrangement, infer_arrangement
 from .file import IMAGE_SUFFIXES, UnreadableImage, decode_image
 from .file_tree import list_files, read_files
 from .formats import REMEDIES, full_suffix

@@ -20,12 +20,12 @@ from bflnode.fl.data.manifest import ANY_VERSION, FIRST_VERSION, LATEST_VERSION,
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, content_digest, naming, printable
 from bflnode.fl.support.progress import Progress, silent
 
-from ._pixels import MODES
 from .dicom_patients import with_dicom_patients
 from .file import DecodedImage, UnreadableImage, decode_image
 from .file_tree import is_image_file, read_files
 from .intensity import Intensity, Remark, suggest_range
 from .listing import ImageEntry, ImageListing
+from .pixels import MODES
 from .report import (
     IDENTIFYING,
     describe_default_scaling,

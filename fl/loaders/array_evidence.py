@@ -9,7 +9,7 @@ from typing import Any
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import DatasetError, is_saved_shard, load_shard
-from bflnode.fl.dp.people import People, array_people, largest_array
+from bflnode.fl.linkage.people import People, array_people, largest_array
 
 from .datasets import imported_forms
 

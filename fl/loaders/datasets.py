@@ -49,9 +49,8 @@ from bflnode.fl.images.formats import refuse_unsupported
 from bflnode.fl.images.intensity import FEW_LEVELS, Intensity, to_uint8
 from bflnode.fl.tables.loading import load_table
 
-from ._image_split import split_images
 from .array_labels import read_array_labels
-from .options import DEFAULT_OPTIONS, TEST_SHARE, LoadOptions, split_off_tests
+from .options import DEFAULT_OPTIONS, TEST_SHARE, LoadOptions, split_images, split_off_tests
 
 if TYPE_CHECKING:
     from torchvision.datasets import CIFAR10, SVHN

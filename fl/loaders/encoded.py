@@ -32,8 +32,7 @@ from bflnode.fl.images.listing import ImageListing, list_images
 from bflnode.fl.images.reader import ImageReader
 from bflnode.fl.support.progress import Progress, silent
 
-from ._image_split import split_images
-from .options import LoadOptions, split_off_tests
+from .options import LoadOptions, split_images, split_off_tests
 from .texts import classes_of, read_texts
 
 MAX_HELD_BYTES = 256 * 2**20

@@ -13,9 +13,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.data._dataset_inputs import array_record, checked_indices, dataset_record, hugging_face_record
 from bflnode.fl.data._input_record import InputRecord
 from bflnode.fl.data.class_labels import conflicting_columns, target_class_names, with_common_labels
+from bflnode.fl.data.dataset_inputs import array_record, checked_indices, dataset_record, hugging_face_record
 from bflnode.fl.data.sample_trees import (
     NUMBER_KINDS,
     TARGET_NAMES,

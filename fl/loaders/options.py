@@ -1,14 +1,17 @@
 """The options that every dataset loader takes, and the split into training and test data that they control."""
 
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 import numpy as np
 
 from bflnode.fl.data.manifest import NO_PREPROCESSING, Preprocessing
-from bflnode.fl.data.samples import LabelledData, Shard, split_by_class
+from bflnode.fl.data.samples import EXPLICIT_SPLIT, DatasetError, LabelledData, Shard, naming, split_by_class
 from bflnode.fl.images.labels import NO_LABELS, LabelOptions
+from bflnode.fl.images.reader import ImageFolder
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
+from bflnode.fl.tables.schemas.mapping import NO_UNIT
 
 TEST_SHARE = 0.2
 """The share that is held out for testing, if data comes without a test set."""
@@ -79,3 +82,21 @@ def split_off_tests(data: LabelledData, seed: int = 0, test_share: float = TEST_
         is_test = np.isin(units, split_by_class(data.labels[first_rows], test_share, generator)[1])
         train, test = np.flatnonzero(~is_test), np.flatnonzero(is_test)
     return Shard(data.take(train), data.take(test))
+
+
+def split_images(path: Path, images: ImageFolder, options: LoadOptions) -> Shard:
+    """Take the split that the files give, or else hold out a share of the patients or images."""
+    with naming(path):
+        if images.test is not None:
+            return images.describe(Shard(images.train, images.test, split=EXPLICIT_SPLIT))
+        try:
+            return images.describe(split_off_tests(images.train, options.seed, options.test_share))
+        except DatasetError as error:
+            if images.train.units is None:
+                raise
+            count = len(np.unique(images.train.units))
+            raise DatasetError(
+                f"the images belong to {count} {'patient' if count == 1 else 'patients'}, too few to hold one out for "
+                "testing: add patients. If the folders or identifiers do not stand for people, give "
+                f"--unit {NO_UNIT}"
+            ) from error

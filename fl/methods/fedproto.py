@@ -11,7 +11,7 @@ from torch import nn
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.inference import representations
 from bflnode.fl.models.networks import Classifier, get_tensors
-from bflnode.fl.support._usage import Used, record
+from bflnode.fl.support.usage import Used, record
 from bflnode.fl.tensors.weights import Tensor, Tensors
 from bflnode.fl.train.fitting import fit
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from torch import nn
 
 from bflnode.fl.models.networks import Classifier, get_tensors
-from bflnode.fl.support._usage import Event, Used, record
+from bflnode.fl.support.usage import Event, Used, record
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.fitting import Fit, TrainingConfig, Work
 

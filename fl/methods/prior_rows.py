@@ -11,11 +11,11 @@ from dataclasses import dataclass, replace
 from torch import nn
 
 from bflnode.fl.aggregate.strategies import PRIOR_ROWS, AggregationRule
-from bflnode.fl.aggregate.updates import sharing_by_evidence
+from bflnode.fl.aggregate.update_similarity import sharing_by_evidence
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.fitting import Work
 from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, between
-from bflnode.fl.train.personal import MovingAverage
+from bflnode.fl.train.personalisation import MovingAverage
 from bflnode.fl.train.prior import WithPrior
 from bflnode.fl.train.settings import REGULARISED, SiteTraining, TrainingOptions
 from bflnode.fl.train.site_round import SiteRound
@@ -63,13 +63,13 @@ class PriorRows(TrainingOptions, Method):
         prior: add the label prior (ablation).
         mask: minus infinity for absent classes; False gives them the share of half a sample (ablation).
         smooths_rates: predict with half a sample added to each class, so that absent classes stay possible; see also
-            `fl.train.personal`. Training keeps the mask. Experiment files default to it from edition 8 on.
+            `fl.train.personalisation`. Training keeps the mask. Experiment files default to it from edition 8 on.
         expects: one of `EXPECTED`; with "uniform" a client predicts without its prior, and before training with what
             it received.
         clusters: that the chain looks for, to pay clients, and to mix their models where `shared` is below 1.
-        similarity: by which it does: "prototypes" (PAA's) or "updates" (`fl.aggregate.updates`).
+        similarity: by which it does: "prototypes" (PAA's) or "updates" (`fl.aggregate.update_similarity`).
         shared: part of everybody's representation in what a cluster receives; 1 is one model for all. With "updates"
-            the least part: it grows up to 1 as clusters' steps differ less, see `fl.aggregate.updates.common_part`.
+            the least part: it grows up to 1 as clusters' steps differ less, see `fl.aggregate.update_similarity.common_part`.
         interpolation: as for all methods. Regularised training (see `TrainingOptions`) replaces this and `memory` by
             the personalised model. Tasks and experiment files default to it from edition 6 on.
     """

@@ -17,21 +17,21 @@ from bflnode.fl.data.samples import printable
 from bflnode.fl.support.devices import make_gpu_checks_fork_safe
 from bflnode.fl.support.extensions import RULE_MODULE_PREFIX, entry_points
 
-from ._bfln import Bfln
-from ._own_hooks import refuse_hidden_hooks
-from ._settings import SettingError, converted
-from ._wang import Wang
-from .controls import Centralised, LocalOnly
+from .baselines import Centralised, LocalOnly
+from .bfln import Bfln
+from .dp_sgd import Private
 from .fedproto import FedHkd, FedProto
 from .fedprox import FedProx
 from .fedrod import FedRod
 from .ifca import Ifca
 from .method import FedAvg, Method, MethodError
 from .mixtures import Apfl, Ditto
+from .own_hooks import refuse_hidden_hooks
 from .paa import LabelClusters, Paa, RandomClusters
 from .personal_layers import FedBn, FedPer, FedRep
 from .prior_rows import PriorRows
-from .private import Private
+from .settings import SettingError, converted
+from .wang import Wang
 
 ENTRY_POINTS = "bflnode.methods"
 

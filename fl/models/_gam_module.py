@@ -6,7 +6,7 @@ from torch import nn
 
 from bflnode.fl.tensors.weights import Tensors
 
-from ._gam import CELLS, EDGES, FUNCTIONS, Column, Gam, spans
+from .gam import CELLS, EDGES, FUNCTIONS, Column, Gam, spans
 from .networks import Classifier, empty_layers
 
 _BLOCK_VALUES = 2**24

@@ -25,7 +25,7 @@ import numpy as np
 
 from bflnode.fl.tensors.weights import DType, Tensor, TensorSpec, TensorTable, expected_size, parse, serialize
 
-from . import _gam, forest
+from . import forest, gam
 from .dimensions import (
     CNN_CHANNELS,
     CNN_KERNEL,
@@ -66,7 +66,7 @@ NAMES = ("linear", "mlp", "cnn", "resnet18", CONVNET)
 SPLINES = "splines"
 """The name of an additive model for tables, which only Newton's method fits."""
 
-ALL_NAMES = (*NAMES, SPLINES, forest.TREES, _gam.GAM)
+ALL_NAMES = (*NAMES, SPLINES, forest.TREES, gam.GAM)
 """With the architectures that are not trained by gradient steps."""
 
 DENSE = ("linear", "mlp")
@@ -147,7 +147,7 @@ class Architecture:
     @property
     def _is_stepwise(self) -> bool:
         """Whether it looks its outputs up by the bins of a row's values, so that a rounding error can change them."""
-        return self.name in (forest.TREES, _gam.GAM)
+        return self.name in (forest.TREES, gam.GAM)
 
     def initial_weights(self, seed: int) -> bytes:
         """Weights to start from: the same bytes for a seed on every machine, whatever the version of torch.
@@ -195,7 +195,7 @@ class Architecture:
             from .forest_module import load_forest
 
             return load_forest(tensors)
-        if self.name == _gam.GAM:
+        if self.name == gam.GAM:
             from ._gam_module import load_gam
 
             return load_gam(tensors)
@@ -207,7 +207,7 @@ class Architecture:
         Raises:
             InvalidWeights: as `load` does.
         """
-        if self.trees or self.name == _gam.GAM or hasattr(self, "with_tensors"):  # not just copies of the tensors
+        if self.trees or self.name == gam.GAM or hasattr(self, "with_tensors"):  # not just copies of the tensors
             yield from map(self.load, models)
             return
         from .networks import build_classifier
@@ -257,7 +257,7 @@ def architecture(architecture_id: str) -> Architecture:
         case forest.TREES:
             trees, depth = int(match[6] or forest.DEFAULT_TREES), int(match[7] or forest.DEFAULT_DEPTH)
             body, code_length = _forest_layers(input_shape, classes, trees, depth), forest.score_count(classes)
-        case _gam.GAM:
+        case gam.GAM:
             body, code_length = _gam_layers(input_shape, classes), input_shape[2] + forest.score_count(classes)
         case "linear":
             body, code_length = (), prod(input_shape)
@@ -295,7 +295,7 @@ def _refuse_out_of_range(name: str, input_shape: tuple[int, int, int], classes: 
     channels, height, width = input_shape
     if channels > MAX_CHANNELS:
         raise UnknownArchitecture(f"{channels} channels, at most {MAX_CHANNELS} are supported")
-    is_row = channels == height == 1 and name in (*DENSE, SPLINES, forest.TREES, _gam.GAM)
+    is_row = channels == height == 1 and name in (*DENSE, SPLINES, forest.TREES, gam.GAM)
     if name == SPLINES and not is_row:
         raise UnknownArchitecture("splines are for tables: give a schema, or choose another architecture")
     if is_row and width > MAX_ROW:
@@ -304,7 +304,7 @@ def _refuse_out_of_range(name: str, input_shape: tuple[int, int, int], classes: 
         raise UnknownArchitecture(f"images of {height}x{width} pixels, at most {MAX_SIDE}x{MAX_SIDE} are supported")
     if min(height, width) < (least := {"cnn": MIN_SIDE_CNN, CONVNET: CONVNET_REDUCTION}.get(name, 1)):
         raise UnknownArchitecture(f"images of {height}x{width} pixels, {name} needs {least}x{least}")
-    is_regression = is_row and name in ("linear", SPLINES, forest.TREES, _gam.GAM) and classes == 1
+    is_regression = is_row and name in ("linear", SPLINES, forest.TREES, gam.GAM) and classes == 1
     if not 2 <= classes <= MAX_CLASSES and not is_regression:
         raise UnknownArchitecture(f"{classes} classes, between 2 and {MAX_CLASSES} are supported")
 
@@ -323,9 +323,9 @@ def _forest_layers(input_shape: tuple[int, int, int], classes: int, trees: int, 
 def _gam_layers(input_shape: tuple[int, int, int], classes: int) -> tuple[_Layer, ...]:
     if input_shape[:2] != (1, 1):
         raise UnknownArchitecture("gam is for tables: give a schema, or choose another architecture")
-    if classes > _gam.MAX_CLASSES:
-        raise UnknownArchitecture(f"gam takes at most {_gam.MAX_CLASSES} classes, not {classes}: merge some")
-    return tuple(_Layer(spec, _Start()) for spec in _gam.gam_tensors(input_shape[2], classes))
+    if classes > gam.MAX_CLASSES:
+        raise UnknownArchitecture(f"gam takes at most {gam.MAX_CLASSES} classes, not {classes}: merge some")
+    return tuple(_Layer(spec, _Start()) for spec in gam.gam_tensors(input_shape[2], classes))
 
 
 def _mlp_layers(input_shape: tuple[int, int, int]) -> tuple[_Layer, ...]:

@@ -17,8 +17,8 @@ from numpy.typing import NDArray
 from torch import nn
 
 from bflnode.fl.data.samples import Inputs, LabelledData, Labels
-from bflnode.fl.support._usage import Event, Used, record
 from bflnode.fl.support.devices import current_batching
+from bflnode.fl.support.usage import Event, Used, record
 
 from .batches import Tree, full_precision, load_batches, mixed_precision
 from .networks import Classifier

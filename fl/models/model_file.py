@@ -81,7 +81,7 @@ class ModelDescription:
         differential_privacy: "yes" or "no", with details in brackets; empty in files from before version 0.9.0.
         unfinished: such as "round 2 of 8" if the task had not finished; otherwise empty.
         text_column: the column from which the exporting site's texts came; empty if unknown.
-        code: the recipe's files, as `fl.recipes._carried_code` packs them; empty if the file does not carry them.
+        code: the recipe's files, as `fl.recipes.carried_code` packs them; empty if the file does not carry them.
         input_record: the record that replaces the manifest's: a site's own, or one of the kind `prepared`.
         site_schema: in a site's own file, the schema of its table if `schema` is empty.
         site_mapping: in a site's own file, its column mapping if `column_mapping` is empty.

@@ -21,7 +21,6 @@ from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.support.seeding import seeded
 from bflnode.fl.tensors.weights import Tensors, expected_size, serialize, table_of
 
-from ._input_failures import failure_text, refuse_other_channels
 from .architectures import OWN, Architecture
 from .batches import Tree, as_tensor, cloned, to_device
 from .frozen import frozen_fingerprint, names_with_frozen_copy
@@ -29,6 +28,7 @@ from .frozen_guard import FrozenGuard, declared_entries, declared_tensors
 from .inference import allow_nondeterministic_kernels
 from .networks import Classifier, set_tensors
 from .own_batches import Arguments, BatchForm, call_model
+from .own_failures import failure_text, refuse_other_channels
 from .own_head import NoHeadError, OwnModelError, copied_model, find_head, logits_of, verify_head
 from .own_hooks import (
     CROSS_ENTROPY,

@@ -12,7 +12,7 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, Self, SupportsIndex, TypeVar, cast
 
-from ._carried_code import temporary_folder
+from .carried_code import temporary_folder
 
 Import = Callable[[Path, str], AbstractContextManager[ModuleType]]
 """`in_process.imported_recipe`, which imports this module."""

@@ -17,8 +17,8 @@ from bflnode.fl.support.devices import DeviceUse, cpu_fallback, visible_gpus
 from bflnode.fl.tensors.parts import LazyTensors, spans
 from bflnode.fl.tensors.weights import Tensor
 
-from ._output import recipe_gpu_error
 from .installation import Installation, RecipeConfig, RecipeError
+from .output import recipe_gpu_error
 from .process import RecipeProcess
 from .runner.channel import ALERT_PREFIX, AnyArrays, Arrays, Failure, Fault, OnSteps, PiecewiseArray
 from .settings import resolve_settings

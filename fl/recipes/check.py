@@ -14,12 +14,12 @@ from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tensors.weights import Tensors, expected_size
 from bflnode.fl.train.settings import REGULARISED, TrainingOptions
 
+from .check_steps import try_steps
 from .declaration import Declaration, declare, logged_warnings
 from .installation import Installation, RecipeConfig
 from .learner import RecipeLearner, count_samples, describe, recipe_learner
 from .own_model import request_round
 from .settings import resolve_settings
-from .trial_steps import try_steps
 
 LOSS_TOLERANCE = 1e-5
 """Validators accept this difference between two evaluations of one model."""

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from bflnode.fl.support.characters import is_visible
 
-from ._source_text import review_warnings, source_lines, source_text
 from .folder import recipe_files
+from .source_text import review_warnings, source_lines, source_text
 
 MAX_LINES = 5000
 """In a file that is compared by lines, which takes quadratic time at worst."""

@@ -10,12 +10,12 @@ from contextlib import chdir, contextmanager
 from pathlib import Path
 from types import ModuleType
 
-from ._carried_code import read_files
 from ._pickling import Source
-from ._source_text import source_text
+from .carried_code import read_files
 from .folder import recipe_digest
 from .installation import RecipeError
-from .runner._start_method import forking_by_default
+from .runner.start_method import forking_by_default
+from .source_text import source_text
 
 
 def defined_names(folder: Path) -> frozenset[str]:

@@ -14,7 +14,7 @@ from .learner import MAX_SAMPLES, RecipeLearner, defined_metrics
 from .runner.channel import Arrays
 from .state import baseline_state
 
-LOOP_TRIAL = "bflnode.fl.train.loop_trial"
+LOOP_TRIAL = "bflnode.fl.train.loop_check"
 """Runs in the recipe's process. It is not imported here, because the node may have no torch."""
 
 

@@ -10,11 +10,11 @@ from numpy.typing import NDArray
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.samples import LabelledData, Labels, Shard
 
-from ._mean_check import MeanCheck, check_mean
 from .comparison import Outputs
 from .evaluation import evaluate_outputs, evaluation_of, log_losses
+from .mean_check import MeanCheck, check_mean
 from .metrics import Metrics, metrics_of
-from .model_choice import Errors, is_uninformative
+from .served_model_choice import Errors, is_uninformative
 from .verdict import Measured, Verdict
 
 

@@ -12,8 +12,8 @@ from sklearn.utils.metaestimators import available_if
 
 from bflnode.fl.scoring.evaluation import log_probabilities
 
-from ._model_base import ModelBase
 from .given_inputs import shared_tensor
+from .model_base import ModelBase
 
 _log = logging.getLogger(__name__)
 

@@ -9,18 +9,18 @@ from bflnode.fl.data._input_record import InputRecord
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import NO_PREPROCESSING, Preprocessing
 from bflnode.fl.data.samples import as_float
-from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.gam import GAM
 from bflnode.fl.models.model_file import without_description
 from bflnode.fl.scoring.comparison import Outputs
 from bflnode.fl.scoring.decision_rule import Threshold
-from bflnode.fl.sums._table_outputs import OUTPUTS
+from bflnode.fl.sums.table_outputs import OUTPUTS
 from bflnode.fl.support.dependencies import is_installed, missing_package
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse
 
-from ._model_base import ModelBase
 from .given_inputs import array_samples, require_finite
+from .model_base import ModelBase
 
 
 def runs_without_torch(network: Architecture, preprocessing: Preprocessing, record: InputRecord | None) -> bool:

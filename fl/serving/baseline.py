@@ -20,8 +20,8 @@ from bflnode.fl.scoring.comparison import BaselineName, Comparison, Outputs, Sco
 from bflnode.fl.scoring.decision_rule import ModelFunction
 from bflnode.fl.scoring.evaluation import sample_losses
 from bflnode.fl.scoring.verdict import Measured
-from bflnode.fl.sums.heads import blend
-from bflnode.fl.sums.local import local_only
+from bflnode.fl.sums.class_means import blend
+from bflnode.fl.sums.newton.local import local_only
 from bflnode.fl.sums.scoring import BLOCK_ROWS, linear_outputs
 from bflnode.fl.support.threads import single_threaded_openmp
 from bflnode.fl.tensors.weights import Tensors, parse, read_table, serialize

@@ -8,7 +8,7 @@ import torch
 
 from bflnode.fl.models.inference import INFERENCE_BATCH
 
-from ._raw_images import TransformedImages
+from .raw_images import TransformedImages
 
 BLOCK_VALUES = 2**20
 """Input values per block: 85 colour images of 64x64 pixels, whose activations in `convnet` take about 50 MB."""

@@ -15,7 +15,7 @@ from bflnode.fl.models.inference import finite
 from bflnode.fl.models.own_hooks import USER_ERRORS
 from bflnode.fl.models.own_network import OwnClassifier
 from bflnode.fl.models.own_scores import ClassScores
-from bflnode.fl.scoring.model_choice import is_uninformative
+from bflnode.fl.scoring.served_model_choice import is_uninformative
 from bflnode.fl.scoring.verdict import MIN_UNITS, NEGLIGIBLE
 from bflnode.fl.train.own_data import evaluation_batches
 from bflnode.fl.train.own_site import own_loss_pass

@@ -24,13 +24,13 @@ from bflnode.fl.recipes.runner.native import NativeRecipe
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tensors.weights import parse
 
-from ._own_inputs import prepare_own
-from ._preparation import takes_arrays
-from ._torch_modes import prediction_mode, recorded_graph, without_inference_tensors
 from .blocks import in_blocks
 from .given_inputs import OWN_MODEL_ADVICE, is_path, shared_tensor
 from .loaded_model import LoadedModel
 from .loop_model import read_loop_inputs
+from .own_inputs import prepare_own
+from .preparation import takes_arrays
+from .torch_modes import prediction_mode, recorded_graph, without_inference_tensors
 
 _NO_PERSONAL_LAYERS = (
     "the recipe does not exchange all trainable parameters, so any personal layers are untrained in this file: for the "

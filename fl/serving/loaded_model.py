@@ -30,13 +30,13 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tensors.weights import parse
 
-from ._memory_images import as_batch, image_batch
-from ._model_base import ModelBase
-from ._preparation import is_recorded
-from ._raw_images import TransformedImages
-from ._torch_modes import as_array, prediction_mode, single_threaded_torch
 from .blocks import in_blocks, in_stream
 from .given_inputs import array_tensor, is_text_table, looks_like_file
+from .memory_images import as_batch, image_batch
+from .model_base import ModelBase
+from .preparation import is_recorded
+from .raw_images import TransformedImages
+from .torch_modes import as_array, prediction_mode, single_threaded_torch
 from .unlabelled import takes_text
 from .unlabelled_text import DEFAULT_COLUMN
 

@@ -23,13 +23,13 @@ from bflnode.fl.recipes.in_process import imported_recipe, running
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tables.readers.formats import is_table
 
-from ._own_inputs import prepare_own
-from ._raw_images import with_added_axes
-from ._torch_modes import prediction_mode, without_inference_tensors
 from .blocks import in_blocks
 from .given_inputs import OWN_MODEL_ADVICE, is_path, shared_tensor
 from .loaded_model import LoadedModel
+from .own_inputs import prepare_own
 from .own_model import read_model_inputs
+from .raw_images import with_added_axes
+from .torch_modes import prediction_mode, without_inference_tensors
 
 
 def imported_network(folder: Path, spec: RecipeSpec) -> OwnNetwork:

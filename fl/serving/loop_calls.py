@@ -16,10 +16,10 @@ from bflnode.fl.models.own_head import OwnModelError
 from bflnode.fl.models.own_scores import as_logits, ends_in_probabilities, scores_in
 from bflnode.fl.tensors.bundles import unbundled
 from bflnode.fl.tensors.weights import Tensors
-from bflnode.fl.train.loop_trial import LoopSite
+from bflnode.fl.train.loop_check import LoopSite
 
-from ._export_own import own_file
-from .program import EXAMPLES
+from .export.own_model import own_file
+from .export.program import EXAMPLES
 
 Response = tuple[dict[str, Any], Tensors]
 

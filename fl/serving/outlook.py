@@ -12,9 +12,9 @@ from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.formulas.additive import numeric_inputs
 from bflnode.fl.formulas.basis import Values
 from bflnode.fl.scoring.decision_rule import ModelFunction
-from bflnode.fl.sums.local import local_splines
-from bflnode.fl.sums.newton import spline_inputs, supports
-from bflnode.fl.sums.newton_design import logit_count
+from bflnode.fl.sums.newton.design import logit_count
+from bflnode.fl.sums.newton.engine import spline_inputs, supports
+from bflnode.fl.sums.newton.local import local_splines
 from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.tables.schemas.schema import Schema
 

@@ -23,9 +23,9 @@ from bflnode.fl.train.own_data import evaluation_batches
 from bflnode.fl.train.own_site import OwnSite, Response, evaluate_model, own_loss_pass
 from bflnode.fl.train.prior import WithPrior, folded_tensors, with_prior
 
-from ._export_own import own_file
 from .constant_prediction import is_no_better_than_constant
-from .program import EXAMPLES
+from .export.own_model import own_file
+from .export.program import EXAMPLES
 
 
 def predict(site: OwnSite, tensors: Tensors, *, counts: Sequence[int], as_classes: bool = False) -> Response:

@@ -16,12 +16,12 @@ from bflnode.fl.recipes.learner import RecipeLearner, defined_metrics
 from bflnode.fl.recipes.own_model import class_counts, run_on_module
 from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.scoring.comparison import Outputs
-from bflnode.fl.scoring.model_choice import Errors
+from bflnode.fl.scoring.served_model_choice import Errors
 from bflnode.fl.scoring.site_scores import Assessment
 from bflnode.fl.tensors.bundles import bundled
 from bflnode.fl.tensors.weights import Tensors, parse, serialize
 
-from ._preparation import SAVE_ADVICE, read_samples_as_given
+from .preparation import SAVE_ADVICE, read_samples_as_given
 from .unlabelled import ARRAY_SUFFIX, Unlabelled
 
 STATE_DICT = "state-dict"

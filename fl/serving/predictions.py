@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.text_flags import text_notes
 from bflnode.fl.scoring.decision_rule import Prediction
-from bflnode.fl.support._json_text import list_chunks
+from bflnode.fl.support.json_text import list_chunks
 from bflnode.fl.support.spreadsheet import inert_column, inert_row
 from bflnode.fl.tables.schemas.columns import NumberColumn, text_of
 from bflnode.fl.tables.schemas.translation import Translated

@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING
 
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.samples import Inputs, LabelledData
-from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.forest import TREES
+from bflnode.fl.models.gam import GAM
 from bflnode.fl.scoring.comparison import Outputs
 from bflnode.fl.scoring.decision_rule import ModelFunction
-from bflnode.fl.sums._gam_tuning import tuned_gam
-from bflnode.fl.sums._table_outputs import OUTPUTS
-from bflnode.fl.sums.heads.blend import blended
-from bflnode.fl.sums.local import fine_tuned
+from bflnode.fl.sums.class_means.blend import blended
+from bflnode.fl.sums.gam.local import tuned_gam
+from bflnode.fl.sums.newton.local import fine_tuned
+from bflnode.fl.sums.table_outputs import OUTPUTS
 from bflnode.fl.sums.trees.local import with_site_intercept
 from bflnode.fl.tensors.weights import parse, serialize
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.fl.aggregate.prototypes import MAX_SAMPLES
+from bflnode.fl.aggregate.paa_prototypes import MAX_SAMPLES
 from bflnode.fl.data.manifest import NO_PREPROCESSING, Preprocessing
 from bflnode.fl.data.partition import (
     MIN_TEST_SAMPLES,

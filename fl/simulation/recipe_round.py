@@ -12,7 +12,7 @@ from pathlib import Path
 from time import perf_counter
 
 from bflnode.fl.data.manifest import RecipeSpec
-from bflnode.fl.methods.controls import LocalOnly
+from bflnode.fl.methods.baselines import LocalOnly
 from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeError
 from bflnode.fl.recipes.learner import RecipeLearner, recipe_learner, stop_processes
 from bflnode.fl.scoring.metrics import Metrics

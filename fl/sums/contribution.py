@@ -6,15 +6,15 @@ import numpy as np
 
 from bflnode.fl.aggregate.coalitions import Coalitions
 from bflnode.fl.data.samples import LabelledData
-from bflnode.fl.models._gam import GAM
+from bflnode.fl.models.gam import GAM
 from bflnode.fl.scoring.evaluation import MICRONATS
 from bflnode.fl.tensors.weights import Tensors
 
-from ._gam.engine import gam_engine
-from ._table_outputs import OUTPUTS
 from .engine import RoundStart
-from .newton import newton_engine
+from .gam.engine import gam_engine
+from .newton.engine import newton_engine
 from .ring import SpoiltSumError, total
+from .table_outputs import OUTPUTS
 from .task import SumTask
 
 WORST_LOSS = 8.0

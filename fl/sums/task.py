@@ -2,10 +2,9 @@
 
 from dataclasses import dataclass, field, replace
 
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 from bflnode.fl.formulas.plan import Analysis
 from bflnode.fl.formulas.terms import PlanError
-
-from .analysis_registry import ANALYSIS_KINDS, AnalysisKind
 
 MEAN = "mean"
 NEWTON = "newton"
@@ -81,7 +80,7 @@ class SumTask:
         """
         if self.planned is not None or not self.plan:
             return (self,)
-        from .plans.checks import checked_plan
+        from bflnode.fl.formulas.plans.checks import checked_plan
 
         analyses = checked_plan(self.plan, self.schema).analyses
         if self.version == 1 or self.method != analyses[0].kind:

@@ -10,17 +10,17 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.data.repeats import repeats_warning
+from bflnode.fl.data.duplicate_rows import repeats_warning
 from bflnode.fl.data.samples import DatasetError, LabelledData
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text, read_text
 
-from .checks import _time_zones
-from .checks._omitted_cells import NOTE, may_need_omitted_cells, omission_finding
+from .checks import time_zones
 from .checks.checking import Checked, checked
 from .checks.guessing import FEW
 from .checks.losses import row_notes
 from .checks.mapped_cells import mapping_text, match_cells, without_cells
+from .checks.omitted_cells import NOTE, may_need_omitted_cells, omission_finding
 from .checks.parsing import parse_table
 from .checks.questions import log_questions, open_questions
 from .checks.rules import check_column_rules, check_row_rules
@@ -31,17 +31,24 @@ from .encoding import encoded, encoded_inputs
 from .readers.in_memory import MemoryTable
 from .readers.limits import MAX_DRAFT_COLUMNS
 from .readers.reading import SharedRead, read_source
-from .schemas._finding_kinds import RecodedFinding, UnlistedFinding, UnmatchedFinding, WeakUnitFinding
-from .schemas._stored_mapping import StoredMapping, with_lines, with_no_unit
 from .schemas.columns import DATE, CategoryColumn, NumberColumn
 from .schemas.derived import can_derive
-from .schemas.findings import Finding, UnitFinding, mapping_line
+from .schemas.findings import (
+    Finding,
+    RecodedFinding,
+    UnitFinding,
+    UnlistedFinding,
+    UnmatchedFinding,
+    WeakUnitFinding,
+    mapping_line,
+)
 from .schemas.mapping import MAX_BYTES, NO_UNIT, ColumnMapping, mapping_beside, parse_mapping
 from .schemas.numeric_codes import unquoted_code_fault
 from .schemas.persons import BLANK, find_unit, found_unit_note, hash_identifiers
 from .schemas.python_values import texts_by_value
 from .schemas.schema import Schema
 from .schemas.schema_text import toml_key
+from .schemas.stored_mapping import StoredMapping, with_lines, with_no_unit
 from .schemas.translation import NOTHING, Translated, left_out_rows, translated, translated_labels, without_left_out
 from .values.table import Table, name_key
 
@@ -221,7 +228,7 @@ def read_rows(
     records = table.rows_where(is_record) if is_record.any() and not is_record.all() else table
     findings = (*checked(records, schema, site).findings, *check_column_rules(table, schema, own))
     findings += tuple(finding for finding in questions if not finding.is_serious)
-    findings += tuple(_time_zones.check_for_prediction(_time_columns(table, schema, site), site.reading))
+    findings += tuple(time_zones.check_for_prediction(_time_columns(table, schema, site), site.reading))
     findings += tuple(_columns_to_restore(table, schema, site, own, place))
     is_partial = stored.startswith(NOTE.encode()) and may_need_omitted_cells(table, earlier, own)
     omission = (omission_finding(place),) * is_partial
@@ -267,11 +274,11 @@ def table_mapping(source: Path | MemoryTable, mapping: str = "") -> tuple[Column
     return parse_mapping(mapping.encode(), place), place
 
 
-def _time_columns(table: Table, schema: Schema, mapping: ColumnMapping) -> list[_time_zones.TimeColumn]:
+def _time_columns(table: Table, schema: Schema, mapping: ColumnMapping) -> list[time_zones.TimeColumn]:
     """The file's columns of dates that the schema uses, also in expressions."""
     dates = (one.name for one in schema.columns if isinstance(one, NumberColumn) and one.unit == DATE)
     names = [mapping.column.get(name, name) for name in dates]
-    return list(_time_zones.time_columns(table, [*filter(None, names), *(one.name for one in table.parsed.values())]))
+    return list(time_zones.time_columns(table, [*filter(None, names), *(one.name for one in table.parsed.values())]))
 
 
 def _with_declared_dates(table: Table, schema: Schema) -> Table:
@@ -440,7 +447,7 @@ def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
     used = without_left_out(whole, mapping)
     findings += check_privacy_unit(used, schema, mapping, is_found=site.is_unit_found)
     if schema is not None:
-        findings += _time_zones.check_for_training(_time_columns(used, schema, mapping), mapping.reading)
+        findings += time_zones.check_for_training(_time_columns(used, schema, mapping), mapping.reading)
     cells = None if schema is None else match_cells(whole, mapping)
     if cells is not None:
         cells = cells[~left_out_rows(whole, mapping)]
@@ -502,7 +509,7 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
         raise DatasetError(_refusal(path, options, serious))
     log_questions(site.table, findings)
     times = _time_columns(site.table, schema, site.answers)
-    conventions = list(_time_zones.applied_conventions(site.table, times, site.answers.reading))
+    conventions = list(time_zones.applied_conventions(site.table, times, site.answers.reading))
     site = replace(site, answers_text=with_lines(site.answers_text, conventions))
     data = encoded(site.table, schema, site.answers)
     if warning := repeats_warning(data):

@@ -7,8 +7,8 @@ from typing import Self
 
 from bflnode.fl.data.samples import Shard
 
-from .checks._omitted_cells import NOTE
 from .checks.mapped_cells import entry_names, rare_cells, without_cells
+from .checks.omitted_cells import NOTE
 from .loading import prediction_mapping
 from .schemas.mapping import parse_mapping
 from .schemas.schema import Schema

@@ -17,7 +17,7 @@ from torch.nn.modules.batchnorm import _BatchNorm
 
 from bflnode.fl.models.batches import Tree, load_batches, mixed_precision
 from bflnode.fl.models.inference import batch_limit
-from bflnode.fl.support._usage import Event, Used, record
+from bflnode.fl.support.usage import Event, Used, record
 
 MAX_SAMPLES = 1024
 """Samples from which the statistics are estimated: the error of a mean is then 3 % of a standard deviation."""

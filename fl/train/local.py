@@ -37,7 +37,7 @@ from .fitting import (
     diverged,
     together,
 )
-from .personal import MovingAverage
+from .personalisation import MovingAverage
 from .prior import WithPrior, with_site_rates
 from .site_round import SiteRound, learning
 from .stacked import Stack, dense_parameters

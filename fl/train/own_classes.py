@@ -23,8 +23,8 @@ from bflnode.fl.data.samples import DatasetError, Labels, numbered_classes
 from bflnode.fl.data.stored_samples import SampleSplit
 from bflnode.fl.models.own_network import OwnModelError, OwnNetwork
 
-from ._unlabelled import uses_default_loss, without_unlabelled
 from .own_data import LazyInputs, listed_labels
+from .unlabelled import uses_default_loss, without_unlabelled
 
 _FIXED_NUMBERING = ("torchvision.datasets.mnist", "torchvision.datasets.cifar", "torchvision.datasets.stl10")
 """Their labels are stored in the files, and so mean the same at every site."""

@@ -43,7 +43,7 @@ from .local import (
     trained_update,
 )
 from .own_data import batch_order, evaluation_batches, lazy_data
-from .personal import MovingAverage
+from .personalisation import MovingAverage
 from .prior import with_site_rates
 from .settings import SiteTraining
 from .site_round import SiteRound

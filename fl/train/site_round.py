@@ -24,7 +24,7 @@ from .fitting import (
     doubting,
 )
 from .own_data import batch_order
-from .personal import MovingAverage, personalise
+from .personalisation import MovingAverage, personalise
 from .prior import WithPrior, with_prior, with_site_rates
 from .settings import SiteTraining
 

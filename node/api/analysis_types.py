@@ -1,6 +1,6 @@
-"""The response of the method `analysis`. Its statistical part is declared in `fl.sums.analyses.results`."""
+"""The response of the method `analysis`. Its statistical part is declared in `fl.analyses.results`."""
 
-from bflnode.fl.sums.analyses.results import Findings
+from bflnode.fl.analyses.results import Findings
 
 
 class AnalysisInfo(Findings):

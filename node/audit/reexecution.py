@@ -276,7 +276,7 @@ class AggregationAudit(_Audit):
 
     def _check_published(self, path: Path) -> None:
         """An aggregator's own probe must be samples of one category, and no more than the task says."""
-        from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+        from bflnode.fl.aggregate.paa_prototypes import SampleLimits, parse_samples
 
         chosen = task_model(self.specification.architecture).network
         limits = SampleLimits(chosen.input_shape, chosen.classes, self.specification.psi)

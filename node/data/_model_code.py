@@ -9,7 +9,7 @@ from pathlib import Path
 
 from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError
-from bflnode.fl.recipes._carried_code import MAX_CODE_BYTES, CodeError, carried_files, packed_code, temporary_folder
+from bflnode.fl.recipes.carried_code import MAX_CODE_BYTES, CodeError, carried_files, packed_code, temporary_folder
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import hex_digits

@@ -3,8 +3,7 @@
 from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import BlobId
-from bflnode.fl.data._manifest_inputs import without_inputs
-from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.data.manifest import TaskManifest, without_inputs
 from bflnode.fl.data.samples import numbered_classes
 
 

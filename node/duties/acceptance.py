@@ -18,7 +18,7 @@ from bflnode.consensus.chain.transaction import TaskAccept
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.duties import AcceptTask
-from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+from bflnode.fl.aggregate.paa_prototypes import SampleLimits, parse_samples
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.recipes.module_samples import module_samples

@@ -11,8 +11,8 @@ from functools import cache
 from hashlib import sha256
 from pathlib import Path
 
-from bflnode.fl import runtime
-from bflnode.fl.simulation._rule_file import NO_RULES, RuleFile, RuleFileError, load_rule_file
+from bflnode.fl import torch_setup
+from bflnode.fl.simulation.rule_file import NO_RULES, RuleFile, RuleFileError, load_rule_file
 from bflnode.fl.support.extensions import RULE_MODULE_PREFIX
 from bflnode.node.config.home import expanded
 from bflnode.storage.durable import is_present, write_durably
@@ -48,7 +48,7 @@ def folder_rules(folder: ExperimentFolder) -> RuleFile:
 
 
 def _loaded(path: Path) -> RuleFile:
-    runtime.preload()  # a plain import of torch would leave it to the garbage collector, at a fifth more CPU time
+    torch_setup.preload()  # a plain import of torch would leave it to the garbage collector, at a fifth more CPU time
     try:
         return load_rule_file(path)
     except RuleFileError as error:

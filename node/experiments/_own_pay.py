@@ -13,7 +13,7 @@ from .results import row_start
 from .store import Row
 
 if TYPE_CHECKING:
-    from bflnode.fl.methods._mechanism import Decision
+    from bflnode.fl.methods.mechanism import Decision
 
 REJECTED = "rejected"
 """The exclusion of an update that a method's own `screen` has left out."""

@@ -6,7 +6,7 @@ from itertools import product
 from statistics import fmean
 
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.fl.support._usage import Used
+from bflnode.fl.support.usage import Used
 from bflnode.node.reports.result_table import ResultTable
 
 from ._comparison import INCENTIVE_MEASURES, NEVER_SELECTED, Comparison, Condition, Measure, standard_error

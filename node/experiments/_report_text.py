@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any, TypedDict
 
 from bflnode.fl.simulation.attacks import NAMES, POISONING, WITHOUT_STRENGTH
-from bflnode.fl.support._usage import Event, Used
+from bflnode.fl.support.usage import Event, Used
 
 from ._comparison import ATTACKER_PAY, Comparison, Condition, Measure
 from ._report_markup import markdown_text

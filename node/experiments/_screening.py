@@ -39,7 +39,7 @@ class ScreeningRecord:
 
 
 def _active_screening(chain: VirtualChain | None, method: "Method") -> set[str]:
-    from bflnode.fl.methods._mechanism import Mechanism
+    from bflnode.fl.methods.mechanism import Mechanism
 
     if chain is None:
         return {"own"} if isinstance(method, Mechanism) and type(method).screen is not Mechanism.screen else set()

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from bflnode.fl.aggregate.registry import COMBINATIONS
 from bflnode.fl.aggregate.robust import RobustRule
-from bflnode.fl.support._usage import Event, Used
+from bflnode.fl.support.usage import Event, Used
 
 from .file import CENTRALISED, Experiment, MethodEntry, RunPlan
 from .results import METRICS, read_run_table

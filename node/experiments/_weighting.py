@@ -27,9 +27,9 @@ def weighs_samples(experiment: Experiment, entry: MethodEntry, method: "Method")
     By default, clients count equally in the ledger's strategies, their ablations and the papers' mechanisms, as they do
     on a ledger, and in an own `aggregate` that does not derive from `FedAvg`. Robust functions have no weights.
     """
-    from bflnode.fl.methods._wang import Wang
     from bflnode.fl.methods.paa import LabelClusters, Paa, RandomClusters
     from bflnode.fl.methods.prior_rows import PriorRows
+    from bflnode.fl.methods.wang import Wang
 
     if _KEY in entry.settings and not _declares_key(type(method)):
         return bool(entry.settings[_KEY] == "samples")
@@ -39,7 +39,7 @@ def weighs_samples(experiment: Experiment, entry: MethodEntry, method: "Method")
 
 def averages_models(method: "Method") -> bool:
     """False if a method's `aggregate` is a built-in one that combines no models."""
-    from bflnode.fl.methods.controls import Centralised, LocalOnly
+    from bflnode.fl.methods.baselines import Centralised, LocalOnly
     from bflnode.fl.methods.fedproto import FedProto
 
     if isinstance(method, FedProto) and _aggregating_class(method) is FedProto:

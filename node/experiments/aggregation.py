@@ -7,7 +7,7 @@ from pathlib import Path
 
 from bflnode.consensus.chain.transaction import AggregateBody
 from bflnode.consensus.codec.types import BlobId
-from bflnode.fl.support._usage import Used, record
+from bflnode.fl.support.usage import Used, record
 from bflnode.node.workers.round_schemes import ModelScheme, round_inputs, round_labels, round_scheme
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import (

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from multiprocessing.connection import Connection
 from typing import TypeVar, cast
 
-from bflnode.fl import runtime
+from bflnode.fl import torch_setup
 from bflnode.fl.support.devices import make_gpu_checks_fork_safe
 from bflnode.fl.support.progress import Progress
 
@@ -18,7 +18,7 @@ Result = TypeVar("Result")
 def has_unused_gpu() -> bool:
     """Whether there is a GPU that forked processes can still use."""
     make_gpu_checks_fork_safe()
-    return runtime.has_gpu() and not runtime.has_used_gpu()
+    return torch_setup.has_gpu() and not torch_setup.has_used_gpu()
 
 
 def in_child(work: Callable[[Progress], Result], progress: Progress) -> Result:

@@ -21,9 +21,9 @@ from multiprocessing.connection import wait
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
-from bflnode.fl import runtime
-from bflnode.fl.simulation._rule_file import loaded_rule_modules
-from bflnode.fl.simulation._rule_pickling import send_cached_functions_by_value
+from bflnode.fl import torch_setup
+from bflnode.fl.simulation.rule_file import loaded_rule_modules
+from bflnode.fl.simulation.rule_pickling import send_cached_functions_by_value
 from bflnode.fl.support.devices import VISIBLE_VARIABLE, make_gpu_checks_fork_safe, visible_gpus
 
 from .file import ExperimentError
@@ -77,7 +77,7 @@ class InProcessPool(_Closing):
     """Plays in this process."""
 
     def __init__(self, population: "SimulatedClients") -> None:
-        runtime.set_threads(1)
+        torch_setup.set_threads(1)
         self._player = _player_for(population)
 
     def play(self, jobs: "Iterable[ClientJob]") -> "Iterator[ClientResult]":
@@ -95,7 +95,7 @@ class ProcessPool(_Closing):
 
     def __init__(self, population: "SimulatedClients", workers: int, device: str = "auto") -> None:
         make_gpu_checks_fork_safe()
-        runtime.preload()
+        torch_setup.preload()
         self._workers = workers
         self._others = set(multiprocessing.active_children())
         context, gpus = multiprocessing.get_context("fork"), () if device == "cpu" else visible_gpus()
@@ -211,7 +211,7 @@ def make_pool(population: "SimulatedClients", workers: int, ray_address: str | N
     """
     if ray_address is not None:
         return RayPool(population, workers, ray_address, device)
-    if workers > 1 and device != "cpu" and runtime.has_used_gpu():
+    if workers > 1 and device != "cpu" and torch_setup.has_used_gpu():
         _log.warning("continuing with --jobs 1: this process has used the GPU, so processes forked from it cannot")
     elif workers > 1:
         try:
@@ -274,7 +274,7 @@ class _RayPlayer:
     """The actor on a Ray worker."""
 
     def __init__(self, population: "SimulatedClients") -> None:
-        runtime.set_threads(1)
+        torch_setup.set_threads(1)
         self._player = _player_for(population)
 
     def play(self, group: "Sequence[ClientJob]") -> "list[ClientResult]":
@@ -297,7 +297,7 @@ def _start_worker(
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     threading.Thread(target=_end_with_parent, daemon=True).start()
-    runtime.set_threads(1)
+    torch_setup.set_threads(1)
     _player = _player_for(population)
 
 

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.fl.aggregate.strategies import AggregationRule, Contribution, outputs
-from bflnode.fl.aggregate.updates import update_correlations
+from bflnode.fl.aggregate.update_similarity import update_correlations
 from bflnode.fl.data.samples import Shard, save_shard
-from bflnode.fl.methods._mechanism import Decision
-from bflnode.fl.methods.controls import LocalOnly
+from bflnode.fl.methods.baselines import LocalOnly
+from bflnode.fl.methods.mechanism import Decision
 from bflnode.fl.methods.method import AggregationResult, ClientUpdate, Method, by_cluster
 from bflnode.fl.methods.paa import Paa
 from bflnode.fl.models.task_model import RecipeModel

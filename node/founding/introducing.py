@@ -18,7 +18,7 @@ from bflnode.fl.data.folder_dataset import FolderDataset
 from bflnode.fl.data.samples import DatasetError, Shard, numbered_classes
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.fl.tables.views._export_changes import ExportChanges
+from bflnode.fl.tables.views.export_changes import ExportChanges
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError, make_home, read_secret_key, require_private_disk
 from bflnode.node.config.settings import PeerToPeer, initialise_settings

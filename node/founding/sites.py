@@ -24,11 +24,11 @@ import tomli_w
 
 from bflnode.fl.data.class_names import number_of
 from bflnode.fl.data.samples import DatasetError, Shard, printable
+from bflnode.fl.formulas.analysis_registry import analyses_with
 from bflnode.fl.images.labels import NO_LABELS, LabelOptions
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions, split_off_tests
 from bflnode.fl.models.forest import DEFAULT_DEPTH
-from bflnode.fl.sums.analysis_registry import analyses_with
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.checks.checking import checked
 from bflnode.fl.tables.checks.questions import log_questions

@@ -2,8 +2,8 @@
 
 from bflnode.fl.data.samples import Inputs
 from bflnode.fl.scoring.comparison import Outputs
-from bflnode.fl.serving._command_inputs import CommandInputs
-from bflnode.fl.serving._preparation import Consumer
+from bflnode.fl.serving.command_inputs import CommandInputs
+from bflnode.fl.serving.preparation import Consumer
 from bflnode.node.wait_notices import Notify
 
 from .errors import OperationError

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from bflnode.consensus.chain.terms import MAX_EPSILON_MILLI
 from bflnode.fl.models.architectures import SPLINES
 from bflnode.fl.serving.outlook import Doubt, Proposal, boosting_leads, doubt_about
-from bflnode.fl.sums._gam.budget import size_error
+from bflnode.fl.sums.gam.budget import size_error
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home
 from bflnode.node.task_profile import profile_of

@@ -24,13 +24,13 @@ from bflnode.fl.data.samples import (
 from bflnode.fl.data.stored_samples import read_samples
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.loaders.options import LoadOptions
-from bflnode.fl.recipes._local_tensor_file import packed_tensors
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
+from bflnode.fl.recipes.local_tensor_file import packed_tensors
 from bflnode.fl.recipes.own_model import Measured, class_counts, evaluate_model
 from bflnode.fl.recipes.state import baseline_state, is_current
 from bflnode.fl.scoring.decision_rule import ModelFunction
 from bflnode.fl.scoring.metrics import Metrics
-from bflnode.fl.serving._export_about import RAW_IMAGES_KEY, RECORD_KEY
+from bflnode.fl.serving.export.about import RAW_IMAGES_KEY, RECORD_KEY
 from bflnode.fl.serving.loop_model import LoopModel
 from bflnode.fl.serving.own_model import OwnModel, RecipeRun
 from bflnode.fl.tables.loading import TableOptions

@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 
 from bflnode.consensus.codec.blob import manifest_of
+from bflnode.fl.analyses.differencing.overlaps import Overlaps
+from bflnode.fl.analyses.differencing.row_sets import without_empty_cells
+from bflnode.fl.analyses.site_counts.filters import analysis_effects, narrowed, view_effects
+from bflnode.fl.analyses.site_counts.isolation import isolating_analyses
+from bflnode.fl.analyses.site_counts.rows import analysis_rows
+from bflnode.fl.analyses.staged.expansion import member_tasks
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.sums.analyses.differencing.overlaps import Overlaps
-from bflnode.fl.sums.analyses.differencing.row_sets import without_empty_cells
-from bflnode.fl.sums.analyses.staged.expansion import member_tasks
-from bflnode.fl.sums.site_counts.filters import analysis_effects, narrowed, view_effects
-from bflnode.fl.sums.site_counts.isolation import isolating_analyses
-from bflnode.fl.sums.site_counts.rows import analysis_rows
 from bflnode.fl.sums.task import SumTask
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.store import DatasetStore

@@ -7,9 +7,9 @@ trust coefficients that the requester states: those could put all weight on one 
 from collections.abc import Mapping
 from typing import Any
 
-from bflnode.fl.sums.analyses.results import Findings
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
-from bflnode.fl.sums.plans.building import analysis_names
+from bflnode.fl.analyses.results import Findings
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS
+from bflnode.fl.formulas.plans.building import analysis_names
 from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.task_names import shared_name
 from bflnode.node.formatting import printable

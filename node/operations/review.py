@@ -11,9 +11,9 @@ from bflnode.consensus.chain.transaction import TaskPublish, Transaction
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.rounds.publication import price_factor
 from bflnode.fl.dp.accounting import DELTA, cost_at
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.formulas.plan import Plan as AnalysisPlan
 from bflnode.fl.formulas.text import plan_lines
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.attendance_types import start_text
 from bflnode.node.api.learning_types import OPEN, Task

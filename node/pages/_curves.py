@@ -37,7 +37,7 @@ class CurveSections:
 
     async def of(self, model: Mapping[str, Any] | None) -> Section | None:
         """The section for a node's answer to `model`; None unless that is a trained `gam` model."""
-        from bflnode.fl.models._gam import GAM
+        from bflnode.fl.models.gam import GAM
 
         if model is None or not model["architecture"].startswith(f"{GAM}/") or model["is_initial"]:
             return None
@@ -55,7 +55,7 @@ class CurveSections:
 
 
 def _drawn(model: Mapping[str, Any]) -> Section:
-    from bflnode.fl.serving._gam_terms import model_curves
+    from bflnode.fl.serving.gam_terms import model_curves
     from bflnode.node.data._table_model import read_table_model
 
     figures = Figures(model_curves(*read_table_model(model)))

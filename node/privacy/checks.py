@@ -12,8 +12,8 @@ from bflnode.consensus.chain.terms import selection_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.manifest import RECIPE_PREFIX
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.forest import TREES
+from bflnode.fl.models.gam import GAM
 from bflnode.node.config.toml_file import shown
 from bflnode.node.data._recipe_errors import UnapprovedRecipeError
 from bflnode.node.data.recipes import RecipeStore

@@ -40,9 +40,9 @@ from bflnode.fl.dp.accounting import (
     right_picks,
     task_cost,
 )
-from bflnode.fl.sums._gam import budget as gam_budget
-from bflnode.fl.sums.heads import budget as class_means_budget
-from bflnode.fl.sums.newton_budget import budget_share
+from bflnode.fl.sums.class_means import budget as class_means_budget
+from bflnode.fl.sums.gam import budget as gam_budget
+from bflnode.fl.sums.newton.budget import budget_share
 from bflnode.node.api.chain_types import PrivacySpent
 
 from .budget_text import RELATION, SITE_FIGURES, picks_text

@@ -105,7 +105,7 @@ def _probe(blobs: BlobStore, found: LearningRound | SettledRound, aggregation: A
         "samples": None,
         "category": None,
     }
-    from bflnode.fl.aggregate.prototypes import choose_probe, sample_labels
+    from bflnode.fl.aggregate.paa_prototypes import choose_probe, sample_labels
 
     try:
         if not blobs.has(file) or blobs.size(file) > MAX_PROBE_BYTES:

@@ -6,7 +6,7 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.lightclient.proof_file import analysis_files
 from bflnode.consensus.state.membership import current_key
 from bflnode.consensus.state.tables import SETTLED, settled_key
-from bflnode.fl.sums.analyses.notes import note
+from bflnode.fl.analyses.notes import note
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.state.file_access import withholding_reason

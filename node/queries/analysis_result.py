@@ -7,8 +7,8 @@ from bflnode.consensus.chain.terms import NO_BLOB, sums_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.lightclient.proof_file import analysis_files
 from bflnode.consensus.rounds.sums import state_after
-from bflnode.fl.sums.analyses.report import findings
-from bflnode.fl.sums.analyses.results import Findings, no_findings
+from bflnode.fl.analyses.report import findings
+from bflnode.fl.analyses.results import Findings, no_findings
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.workers.sum_jobs import sum_task
 

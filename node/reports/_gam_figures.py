@@ -13,7 +13,7 @@ from bflnode.fl.tables.values.units import split_unit, unit_key
 from .drawing import ACCENT, FAINT, MARGIN, MIDDLE, SMALL_SIZE, Axis, Drawing, linear_ticks, shortened, text_width
 
 if TYPE_CHECKING:
-    from bflnode.fl.serving._gam_terms import Curve, Curves, Surface, Term
+    from bflnode.fl.serving.gam_terms import Curve, Curves, Surface, Term
 
 PANEL_WIDTH, PLOT_HEIGHT, ROW_HEIGHT = 320, 150, 15
 PANELS_PER_ROW = 3

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from bflnode.fl.sums.analyses.results import Findings
+from bflnode.fl.analyses.results import Findings
 
 from .analysis_tables import title
 from .cautions import cautions_for

@@ -8,7 +8,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Any
 
-from bflnode.fl.sums.analyses.results import INTERCEPT, Coefficient, Comparison, Findings, TermGroup
+from bflnode.fl.analyses.results import INTERCEPT, Coefficient, Comparison, Findings, TermGroup
 from bflnode.storage.durable import atomic_file
 
 from .analysis_tables import RATIOS, option_facts, term_label, title
@@ -290,7 +290,7 @@ def _draw_effects(found: Findings, rows: Sequence[ForestRow], heading: str, p_he
 
 def _splines(found: Findings) -> Iterator[_Sketch]:
     for group in (group for group in _groups(found) if group["knots"] and found["covariance"]):
-        from bflnode.fl.sums.analyses.regressions.inference import spline_curve
+        from bflnode.fl.analyses.regressions.inference import spline_curve
 
         column, knots = group["term"].removeprefix("spline(").removesuffix(")"), group["knots"]
         reference = knots[(len(knots) - 1) // 2]

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from bflnode.fl.sums.analyses.results import Bin, Coefficient, Curve, Findings, JointTest, Variable
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
+from bflnode.fl.analyses.results import Bin, Coefficient, Curve, Findings, JointTest, Variable
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 
 from . import noisy_tables
 from .cautions import notes_of

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable
 
-from bflnode.fl.sums.analyses.known_faults import version_2_notes
-from bflnode.fl.sums.analyses.notes import Note, note
-from bflnode.fl.sums.analyses.results import Findings, analysis_label
+from bflnode.fl.analyses.known_faults import version_2_notes
+from bflnode.fl.analyses.notes import Note, note
+from bflnode.fl.analyses.results import Findings, analysis_label
 
 _VERSION_1_CURVES = (
     "Warning: the survival curves are from version 1 of the analysis. They can be far too low from the time at which "

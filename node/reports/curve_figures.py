@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise
 from typing import Any
 
-from bflnode.fl.sums.analyses.results import Bin, Curve, RiskGroup
+from bflnode.fl.analyses.results import Bin, Curve, RiskGroup
 
 from .analysis_tables import bin_label
 from .drawing import (

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, cast
 
-from bflnode.fl.sums.analyses.results import Coefficient
+from bflnode.fl.analyses.results import Coefficient
 
 from .drawing import (
     FAINT,

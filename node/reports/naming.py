@@ -4,7 +4,7 @@ import unicodedata
 from collections.abc import Iterable
 from typing import TypeVar
 
-from bflnode.fl.sums.analyses.results import Findings, analysis_label
+from bflnode.fl.analyses.results import Findings, analysis_label
 
 Item = TypeVar("Item")
 

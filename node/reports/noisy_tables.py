@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from bflnode.fl.sums.analyses.results import Findings, Variable
+from bflnode.fl.analyses.results import Findings, Variable
 
 TOO_NOISY = "too noisy"
 

@@ -2,7 +2,7 @@
 
 import math
 
-from bflnode.fl.sums.analyses.results import Coefficient, Curve, GroupEstimate
+from bflnode.fl.analyses.results import Coefficient, Curve, GroupEstimate
 
 MAX_DECIMALS = 10
 

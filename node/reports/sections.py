@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from bflnode.fl.sums.analyses.notes import Note, note
-from bflnode.fl.sums.analyses.results import Findings
+from bflnode.fl.analyses.notes import Note, note
+from bflnode.fl.analyses.results import Findings
 
 from . import analysis_plots
 from .analysis_plots import Figure

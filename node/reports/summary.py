@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from html import escape
 
-from bflnode.fl.sums.analyses.results import Findings
+from bflnode.fl.analyses.results import Findings
 from bflnode.node.formatting import printable
 
 from .cautions import cautions_for

@@ -10,7 +10,7 @@ from pathlib import Path
 from bflnode.fl.data.manifest import EncoderSpec
 from bflnode.fl.data.samples import DatasetError, read_npz
 from bflnode.fl.images.listing import list_images
-from bflnode.fl.tables.schemas._stored_mapping import StoredMapping, entry_names
+from bflnode.fl.tables.schemas.stored_mapping import StoredMapping, entry_names
 from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import IMAGES

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS
 from bflnode.node.api.chain_types import PendingTask
 from bflnode.node.api.query_types import Query, QueryPart, QueryRisk
 

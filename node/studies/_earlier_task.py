@@ -27,11 +27,11 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS
 from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.formulas.plan import Analysis, Plan
 from bflnode.fl.formulas.text import formula_text, subset_text
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.models.task_model import TaskModel, task_model
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node._setting_fields import SETTING_FIELDS
 from bflnode.node.api.errors import InspectionError, RpcError

@@ -6,11 +6,11 @@ from pathlib import Path
 
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.recipes import RecipeConfig, RecipeError
-from bflnode.fl.recipes._source_text import source_text
+from bflnode.fl.recipes.check_steps import trial_device
 from bflnode.fl.recipes.declaration import logged_warnings
 from bflnode.fl.recipes.learner import recipe_learner
 from bflnode.fl.recipes.own_loop import LoopTrial, try_loop
-from bflnode.fl.recipes.trial_steps import trial_device
+from bflnode.fl.recipes.source_text import source_text
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore

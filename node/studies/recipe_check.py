@@ -8,9 +8,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from bflnode.fl.recipes import RecipeConfig, RecipeError
+from bflnode.fl.recipes.check_steps import trial_device
 from bflnode.fl.recipes.own_model import run_on_module
-from bflnode.fl.recipes.trial_steps import trial_device
-from bflnode.fl.train.own_trial import batch_loss, live_device, site_batch_loss
+from bflnode.fl.train.own_check import batch_loss, live_device, site_batch_loss
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.wait_notices import long_step

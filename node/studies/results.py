@@ -6,10 +6,10 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from bflnode.fl.sums.analyses.notes import Note
-from bflnode.fl.sums.analyses.regressions import inference
-from bflnode.fl.sums.analyses.regressions.inference import Estimate, InferenceError
-from bflnode.fl.sums.analyses.results import INTERCEPT, Findings, JointTest, add_notes, analysis_label, combined
+from bflnode.fl.analyses.notes import Note
+from bflnode.fl.analyses.regressions import inference
+from bflnode.fl.analyses.regressions.inference import Estimate, InferenceError
+from bflnode.fl.analyses.results import INTERCEPT, Findings, JointTest, add_notes, analysis_label, combined
 from bflnode.node.config.home import expanded
 from bflnode.node.formatting import printable
 from bflnode.node.reports import analysis_plots

@@ -8,8 +8,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Generic, TypeVar
 
-from bflnode.fl.sums.plans.building import build_plan
-from bflnode.fl.sums.plans.keys import ANALYSIS_KEYS
+from bflnode.fl.formulas.plans.building import build_plan
+from bflnode.fl.formulas.plans.keys import ANALYSIS_KEYS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.default_home import DEFAULT_HOME

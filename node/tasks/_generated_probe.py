@@ -4,7 +4,7 @@ from math import prod
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.codec.blob import manifest_of
-from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.data.generated_images import generated_images
 from bflnode.fl.data.samples import Inputs, Labels
 from bflnode.fl.models.architectures import MAX_SIDE, UnknownArchitecture, architecture

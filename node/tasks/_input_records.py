@@ -5,14 +5,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from bflnode.consensus.chain.terms import Terms
-from bflnode.fl.data._dataset_inputs import with_scaling, without_statistics
 from bflnode.fl.data._input_record import ARRAYS, PREPARED, InputRecord
+from bflnode.fl.data.dataset_inputs import with_scaling, without_statistics
 from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.fl.data.samples import stored_form
 from bflnode.fl.recipes import RecipeConfig, RecipeError
-from bflnode.fl.recipes._input_call import find_inputs
+from bflnode.fl.recipes.check_steps import TIME_LIMIT_S, trial_device
+from bflnode.fl.recipes.input_call import find_inputs
 from bflnode.fl.recipes.learner import RecipeLearner
-from bflnode.fl.recipes.trial_steps import TIME_LIMIT_S, trial_device
 from bflnode.node.data.datasets import summary
 
 MIN_PERSONS = 10

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, IMPUTATION_SWEEPS, ITERATIVE_ROUNDS, QUARTILE_ROUNDS
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS, IMPUTATION_SWEEPS, ITERATIVE_ROUNDS, QUARTILE_ROUNDS
 
 
 def read_site_effects(value: object) -> object:

@@ -5,10 +5,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bflnode.fl.data.samples import numbered_classes, printable
-from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.architectures import CONVNET, SPLINES, Architecture, UnknownArchitecture, architecture
 from bflnode.fl.models.dimensions import CONVNET_REDUCTION
 from bflnode.fl.models.forest import TREES
+from bflnode.fl.models.gam import GAM
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, header_size, read_model, read_tensors
 from bflnode.fl.models.pretrained import adopted
 from bflnode.fl.models.roles import DECISION

@@ -3,9 +3,9 @@
 from typing import Any
 
 from bflnode.fl.formulas.plan import Plan
+from bflnode.fl.formulas.plans.building import build_plan
+from bflnode.fl.formulas.plans.keys import PLAN_KEYS, SHARED_KEYS
 from bflnode.fl.formulas.terms import PlanError
-from bflnode.fl.sums.plans.building import build_plan
-from bflnode.fl.sums.plans.keys import PLAN_KEYS, SHARED_KEYS
 from bflnode.fl.tables.views.roles import offered
 
 from .builder import TaskSettingsError

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from bflnode.fl.data.samples import printable
 from bflnode.fl.tables.checks import questions
-from bflnode.fl.tables.schemas._finding_kinds import OtherFinding
+from bflnode.fl.tables.schemas.findings import OtherFinding
 
 _log = logging.getLogger(__name__)
 

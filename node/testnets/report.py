@@ -23,13 +23,13 @@ from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.state.tables import TASKS, all_tasks, stake_of
 from bflnode.fl.data.planted_groups import group_of
-from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.forest import TREES
+from bflnode.fl.models.gam import GAM
 from bflnode.fl.scoring.comparison import Comparison, mean_comparison, with_verdict
 from bflnode.fl.scoring.evaluation import Means, means_of
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.scoring.verdict import Verdict
-from bflnode.fl.sums._gam.budget import size_error
+from bflnode.fl.sums.gam.budget import size_error
 from bflnode.node.api._cluster_evidence import UNIT, separation
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError

@@ -8,10 +8,10 @@ import sys
 from contextlib import suppress
 from dataclasses import asdict
 
-from bflnode.fl import runtime
-from bflnode.fl.recipes._output import recipe_gpu_error
+from bflnode.fl import torch_setup
 from bflnode.fl.recipes.calls import last_device
 from bflnode.fl.recipes.installation import RecipeError
+from bflnode.fl.recipes.output import recipe_gpu_error
 from bflnode.fl.recipes.runner.channel import Fault
 from bflnode.fl.support.dependencies import is_installed
 from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY, DeviceUse, gpu_error
@@ -71,7 +71,7 @@ def _missing_gpu() -> DeviceUse | None:
     """Creates no CUDA context, which would hold GPU memory before there is anything to train."""
     if not is_installed("torch"):
         return NO_TORCH
-    return None if runtime.has_gpu() else probe_gpu()
+    return None if torch_setup.has_gpu() else probe_gpu()
 
 
 if __name__ == "__main__":

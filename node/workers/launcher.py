@@ -34,7 +34,7 @@ from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
-from bflnode.fl import runtime
+from bflnode.fl import torch_setup
 from bflnode.fl.support.dependencies import unmet_dependency
 from bflnode.storage.home_lock import is_same_file
 
@@ -82,7 +82,7 @@ PRELOADED_MODULES = (
     "msgpack",
     "bflnode.node.workers.worker_jobs",
 )
-"""Besides `bflnode.fl.runtime.preload`: what a node imports."""
+"""Besides `bflnode.fl.torch_setup.preload`: what a node imports."""
 
 SOCKET_CHECK_S = 1.0
 """How soon the launcher notices that its folder was deleted, after which no command could stop it."""
@@ -165,7 +165,7 @@ class _Server:
             case StartProcess():
                 return self._start(request)
             case PreloadBoosting():
-                runtime.preload_boosting()
+                torch_setup.preload_boosting()
                 return request
             case PreloadTorch():
                 return _preload_torch(request)
@@ -254,7 +254,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 1
     code = LoadedCode(code_stamp())
     if not options.defer_torch:
-        runtime.preload()  # leaves the collector enabled
+        torch_setup.preload()  # leaves the collector enabled
     gc.disable()  # importing makes little garbage, and looks for it again and again
     for name in PRELOADED_MODULES:
         importlib.import_module(name)
@@ -292,7 +292,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 def _preload_torch(request: PreloadTorch) -> LauncherMessage:
     try:
-        runtime.preload()
+        torch_setup.preload()
     except Exception as error:  # without its libraries, torch raises ImportError, OSError or ValueError
         if not (needed := unmet_dependency(error)):
             raise

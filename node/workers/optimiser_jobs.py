@@ -27,7 +27,7 @@ def optimiser_text(terms: Terms | None) -> str:
 
 def take_step(job: "OptimiserStep", model: "TaskModel", path: str) -> None:
     """Write the new moments, and replace the aggregate at `path` by the next model."""
-    from bflnode.fl.aggregate.optimiser import Step
+    from bflnode.fl.aggregate.server_optimiser import Step
 
     from .job_files import read_models, read_tensors, write_models
 

@@ -20,7 +20,7 @@ from bflnode.fl.scoring.comparison import Outputs, Scored, compare_scored
 from bflnode.fl.scoring.evaluation import evaluation_of
 from bflnode.fl.scoring.label_check import LabelCheck, checked_classes, reversal_text
 from bflnode.fl.scoring.label_significance import check_final_model
-from bflnode.fl.scoring.model_choice import choose_between
+from bflnode.fl.scoring.served_model_choice import choose_between
 from bflnode.fl.scoring.site_scores import Assessment, ModelMetrics, SiteScores, absent_labels, have_same_outcomes
 from bflnode.fl.scoring.verdict import Measured, Verdict, compare_with_alone
 from bflnode.fl.serving.baseline import Baseline, ScoredBaseline, baseline_network, fit_baseline, on_all_rows

@@ -12,15 +12,15 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, has_wide_calibration, 
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import load_shard
+from bflnode.fl.engines import engine_for, reducer_for
 from bflnode.fl.models.forest import TREES
 from bflnode.fl.models.task_model import task_model
-from bflnode.fl.sums._disagreement import ComparedEngine, agreements
-from bflnode.fl.sums._screen import measure, measure_all
+from bflnode.fl.sums.disagreement import ComparedEngine, agreements
 from bflnode.fl.sums.engine import BoundedEngine, RoundStart, Statistic
-from bflnode.fl.sums.mean import MeanOfUpdates
-from bflnode.fl.sums.methods import engine_for, reducer_for
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import OutOfRangeError, SpoiltSumError, check_total, partial_total, total
+from bflnode.fl.sums.screening import measure, measure_all
+from bflnode.fl.sums.secure_fedavg import MeanOfUpdates
 from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic, serialize_update
 from bflnode.fl.sums.task import ANALYSES, MEAN, MEAN_KEEPING_VERSION, SumTask
 from bflnode.fl.tensors.parts import parts
@@ -44,7 +44,7 @@ from .worker_protocol import (
 )
 
 if TYPE_CHECKING:
-    from bflnode.fl.sums.analyses.staged.engine import StagedEngine
+    from bflnode.fl.analyses.staged.engine import StagedEngine
     from bflnode.fl.sums.trees.engine import TreesEngine
 
 

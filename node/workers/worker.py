@@ -18,10 +18,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bflnode.fl.recipes.calls import stop_processes
-from bflnode.fl.runtime import is_out_of_memory, set_threads
 from bflnode.fl.support.cores import limit_cores
 from bflnode.fl.support.dependencies import unmet_dependency
 from bflnode.fl.support.devices import VISIBLE_VARIABLE
+from bflnode.fl.torch_setup import is_out_of_memory, set_threads
 from bflnode.storage.allocator import reuse_large_buffers
 from bflnode.storage.errors import StorageError
 

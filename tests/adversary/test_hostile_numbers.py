@@ -15,7 +15,7 @@ from bflnode.consensus.codec.types import MAX_INTEGER, TOKEN
 from bflnode.consensus.ledger import assert_supply, check
 from bflnode.consensus.rounds.clustering.spectral import Integers, centroids, cluster
 from bflnode.consensus.state.tables import ACCOUNTS, current_round, stake_of
-from bflnode.fl.aggregate.updates import CONSTANT_SPREAD, update_correlations
+from bflnode.fl.aggregate.update_similarity import CONSTANT_SPREAD, update_correlations
 from tests.consensus.harness import Harness
 from tests.consensus.setups import PARAMETERS, SPECIFICATION, Setup
 

@@ -14,7 +14,7 @@ from bflnode.consensus.state.archive import ARCHIVING, archived_tasks
 from bflnode.consensus.state.tables import ACCOUNTS, all_tasks, current_validators
 from bflnode.consensus.state.workspace import BlockContext
 from bflnode.consensus.validators.leaders import current_leader
-from bflnode.fl.sums.analyses.differencing.serialisation import pin_files
+from bflnode.fl.analyses.differencing.serialisation import pin_files
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.context import ContextReader

@@ -9,7 +9,7 @@ import pytest
 
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.serving import predictions
-from bflnode.fl.support import _json_text
+from bflnode.fl.support import json_text
 from tests.fl.models.gam_models import schema_of
 from tests.fl.serving.table_files import COLUMNS, write_model, write_table
 
@@ -56,7 +56,7 @@ def test_every_output_has_the_released_bytes(tmp_path, monkeypatch):
     old.mkdir()
     new.mkdir()
     monkeypatch.setattr(predictions, "_BLOCK_ROWS", 64)
-    monkeypatch.setattr(_json_text, "_BLOCK_VALUES", 50)
+    monkeypatch.setattr(json_text, "_BLOCK_VALUES", 50)
     monkeypatch.setattr("sys.argv", [str(script), str(new)])
 
     preloaded_release(FORMAT_12).python(script, old)

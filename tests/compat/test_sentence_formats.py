@@ -16,8 +16,8 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.fl.models.model_file import _OMISSION_NOTE
 from bflnode.fl.recipes.installation import SECRET_SEEDS
-from bflnode.fl.tables.checks._omitted_cells import NOTE
 from bflnode.fl.tables.checks.mapped_cells import _GENERATED_TITLE
+from bflnode.fl.tables.checks.omitted_cells import NOTE
 from bflnode.node import formatting
 from bflnode.node.api.wait_types import job_text
 from bflnode.node.commands.console.task_report import _ILLUSTRATION

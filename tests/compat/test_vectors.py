@@ -11,7 +11,7 @@ import pytest
 
 from bflnode.consensus.chain.sum_terms import LATEST_VERSION, Method
 from bflnode.consensus.economy.shapley import TOLERANCE
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, PRIVATE_ANALYSES
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS, PRIVATE_ANALYSES
 from bflnode.fl.sums.task import MEAN
 
 from .archives import FROZEN

@@ -7,12 +7,12 @@ import numpy as np
 import pytest
 
 from bflnode.fl.data.samples import Shard
+from bflnode.fl.engines import update_bytes
 from bflnode.fl.sums import ring
-from bflnode.fl.sums._gam.scaling import scaling
-from bflnode.fl.sums._gam.state import State
 from bflnode.fl.sums.contribution import newton_coalitions, validation_loss
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.methods import update_bytes
+from bflnode.fl.sums.gam.scaling import scaling
+from bflnode.fl.sums.gam.state import State
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.tables.schemas.columns import CategoryColumn
 from tests.fl.sums.gam.tables import COLUMNS, engine_of, sample, schema_of, task_of

@@ -13,10 +13,10 @@ import numpy as np
 import pytest
 
 from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.engines import engine_for
 from bflnode.fl.sums import ring
-from bflnode.fl.sums._screen import measure
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.methods import engine_for
+from bflnode.fl.sums.screening import measure
 from bflnode.fl.sums.task import NEWTON, SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema

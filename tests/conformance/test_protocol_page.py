@@ -22,14 +22,14 @@ from bflnode.consensus.rounds.clustering import spectral
 from bflnode.consensus.rounds.screening.sum_bounds import vector_verdict
 from bflnode.consensus.rounds.screening.verdicts import MEDIAN_CLIP_MULTIPLE
 from bflnode.consensus.state.task_tables import Stage
-from bflnode.fl.aggregate.optimiser import Step
 from bflnode.fl.aggregate.registry import ServerOptimiser
+from bflnode.fl.aggregate.server_optimiser import Step
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums import ring
-from bflnode.fl.sums._gam.state import State as GamState
-from bflnode.fl.sums._screen import measure
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.mean import MeanOfUpdates
+from bflnode.fl.sums.gam.state import State as GamState
+from bflnode.fl.sums.screening import measure
+from bflnode.fl.sums.secure_fedavg import MeanOfUpdates
 from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.node.workers.round_schemes import check_vector
 from tests.consensus.economy import contract_harness as contracts

@@ -8,7 +8,7 @@ import pytest
 from numpy.lib.stride_tricks import sliding_window_view
 from scipy.interpolate import CubicSpline
 
-from bflnode.fl.aggregate.prototypes import choose_probe, prototypes
+from bflnode.fl.aggregate.paa_prototypes import choose_probe, prototypes
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.weights import serialize
 

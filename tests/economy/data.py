@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 
 from bflnode.consensus.codec.types import Hash
-from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+from bflnode.fl.aggregate.paa_prototypes import SampleLimits, parse_samples
 from bflnode.fl.data.partition import subset
 from bflnode.fl.data.samples import LabelledData, Shard, concatenated, load_shard, save_shard
 from bflnode.fl.models.architectures import architecture

@@ -1,7 +1,7 @@
 import pytest
 import torch
 
-from bflnode.fl.runtime import is_out_of_memory
+from bflnode.fl.torch_setup import is_out_of_memory
 
 
 def test_memory_that_torch_lacks_is_told_from_a_defect() -> None:

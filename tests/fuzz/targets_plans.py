@@ -1,12 +1,12 @@
 """The text of formulas and subsets, and published analysis plans."""
 
+from bflnode.fl.analyses.term_expansion import expand
 from bflnode.fl.formulas.plan import Plan
+from bflnode.fl.formulas.plans.building import build_plan
+from bflnode.fl.formulas.plans.checks import check_plan
 from bflnode.fl.formulas.terms import PlanError
 from bflnode.fl.formulas.text import formula_text, plan_lines, subset_text
 from bflnode.fl.formulas.variables import Variables
-from bflnode.fl.sums.plans.building import build_plan
-from bflnode.fl.sums.plans.checks import check_plan
-from bflnode.fl.sums.plans.expansion import expand
 from tests.fl.formulas.tables import DICTIONARY
 from tests.fuzz.rule import Target
 

@@ -46,7 +46,7 @@ from bflnode.consensus.state.tables import ACCOUNTS, all_tasks, current_round
 from bflnode.consensus.state.tree import Changes
 from bflnode.consensus.state.workspace import BlockContext
 from bflnode.consensus.validators.leaders import current_leader
-from bflnode.fl.aggregate.prototypes import (
+from bflnode.fl.aggregate.paa_prototypes import (
     choose_probe,
     correlation_matrix,
     prototypes,
@@ -54,7 +54,7 @@ from bflnode.fl.aggregate.prototypes import (
     upper_triangle,
 )
 from bflnode.fl.aggregate.strategies import AggregationRule, Contribution, outputs
-from bflnode.fl.aggregate.updates import sharing_by_evidence, update_correlations
+from bflnode.fl.aggregate.update_similarity import sharing_by_evidence, update_correlations
 from bflnode.fl.data.samples import Inputs, LabelledData, numbered_classes
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.weights import parse, serialize

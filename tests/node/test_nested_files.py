@@ -10,7 +10,7 @@ from safetensors.numpy import save
 
 import bflnode
 from bflnode.fl.data.sample_trees import ArrayForm
-from bflnode.fl.serving._export_about import input_statement
+from bflnode.fl.serving.export.about import input_statement
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.testnet_file import node_homes
 from bflnode.node.config.testnet_notes import files_with_notes

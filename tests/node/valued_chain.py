@@ -19,7 +19,7 @@ from bflnode.consensus.economy.shapley_phases import players, valued_rounds
 from bflnode.consensus.rounds.clustering.spectral import cluster, matrix_from_triangle
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.consensus.state.task_tables import VALUATIONS
-from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.node.keys.sealing import seal
 from bflnode.node.workers.aggregation_jobs import AggregationFiles, aggregate_job
 from bflnode.node.workers.coalition_jobs import coalitions_job, round_files

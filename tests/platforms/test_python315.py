@@ -53,7 +53,7 @@ for text in (printable, comparable(everything), "".join(map(quoted, printable)),
 """
 
 DECLARATIONS = r"""
-from bflnode.fl.recipes._source_text import review_warnings
+from bflnode.fl.recipes.source_text import review_warnings
 
 for line in (b"# coding: hex", b"# coding: raw_unicode_escape \\u", b"# coding: utf-16"):
     print(*review_warnings("script.py", line + b"\n# a remark \\u000aVALUE = 2\n"))

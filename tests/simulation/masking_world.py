@@ -19,10 +19,11 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds import duties as owed
 from bflnode.consensus.rounds.sums import sum_outputs
+from bflnode.fl import engines
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.task_model import task_model
-from bflnode.fl.sums import methods, ring
+from bflnode.fl.sums import ring
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.site_vector import parse_statistic
 from bflnode.fl.tables.loading import TableOptions
@@ -193,8 +194,8 @@ class World:
         terms = replace(terms, sites=tuple(sorted(site.account for site in sites)))
         summed = replace(usual, **sums)
         task = sum_task(replace(ORDER, **shape), replace(terms, sums=summed), self.public.get)
-        self.reducer, self.totals = methods.reducer_for(task), {}
-        publish(self.chain, replace(terms, sums=replace(summed, update_bytes=methods.update_bytes(task))), 0, **shape)
+        self.reducer, self.totals = engines.reducer_for(task), {}
+        publish(self.chain, replace(terms, sums=replace(summed, update_bytes=engines.update_bytes(task))), 0, **shape)
         accept(self.chain, 0)
 
     @property

@@ -13,7 +13,7 @@ from benchmarks.scorecard.grid.cells import Cell, Layout
 from benchmarks.scorecard.grid.ledger import CellRun, TrainingCache
 from benchmarks.scorecard.grid.sites import Sites, draw
 from bflnode.consensus.chain.task import Exclusion, SettledRound
-from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.data.samples import LabelledData
 from bflnode.node.experiments.chain import FinalPayout
 

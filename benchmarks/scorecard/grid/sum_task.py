@@ -13,23 +13,23 @@ from bflnode.consensus.chain.screen_records import ScreenedUpdate, SumMeasuremen
 from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.rounds.screening.sum_bounds import judge_sums
+from bflnode.fl.analyses.report import findings
+from bflnode.fl.analyses.staged.site_rules import SiteRules
 from bflnode.fl.data.manifest import Preprocessing, TaskManifest
 from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.dp.accounting import MIN_COUNT, noisy_count, task_cost
 from bflnode.fl.encoders import resolve_encoder
+from bflnode.fl.engines import engine_for
 from bflnode.fl.models.forest import DEFAULT_DEPTH
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.sums import ring
-from bflnode.fl.sums._disagreement import agreements
-from bflnode.fl.sums._screen import measure
-from bflnode.fl.sums._table_outputs import OUTPUTS
-from bflnode.fl.sums.analyses.report import findings
-from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
+from bflnode.fl.sums.disagreement import agreements
 from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic
 from bflnode.fl.sums.linalg import Array
-from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.noise import noisy_words, variance_share
+from bflnode.fl.sums.screening import measure
+from bflnode.fl.sums.table_outputs import OUTPUTS
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.node.experiments.chain import ChainSetup, Offer, Registration

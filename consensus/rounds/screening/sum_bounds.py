@@ -2,7 +2,7 @@
 
 Differential privacy already limits each person's share of a vector to an L2 norm of 1, in units of the sensitivity. The
 bound therefore needs no comparison with other sites, and holds for any data. An honest vector fails it with a
-probability below 2e-8. The measurements come from `fl.sums._screen`; all arithmetic here is exact.
+probability below 2e-8. The measurements come from `fl.sums.screening`; all arithmetic here is exact.
 """
 
 from collections.abc import Sequence

@@ -1,7 +1,7 @@
 """Update screening: which updates of a round are clipped, rejected as oversized, or found to disagree.
 
 The aggregator publishes each update's norm and agreement, which the committee recomputes bit for bit with
-`fl.aggregate.screen`. Every node derives the verdicts from these integers; start at `screen_updates`. They take effect
+`fl.aggregate.screening`. Every node derives the verdicts from these integers; start at `screen_updates`. They take effect
 only when the round is settled, so a false measurement that the committee refuses harms nobody. Private sums have an
 absolute bound instead, which is in `_sum_bounds`.
 """

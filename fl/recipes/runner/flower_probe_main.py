@@ -5,10 +5,10 @@ import os
 import sys
 from pathlib import Path
 
-from ._start_method import forking_by_default
 from .adapter import Config, seed_all
 from .confinement import confine, diverted_writes
 from .flower_probe import RESULT_FILE
+from .start_method import forking_by_default
 
 
 def _main(scratch: Path) -> None:

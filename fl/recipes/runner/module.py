@@ -22,12 +22,12 @@ from bflnode.fl.models.own_optimiser import TaskProgress
 from bflnode.fl.support.devices import batching, current_batching
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import InvalidWeights
-from bflnode.fl.train._unlabelled import UnlabelledSplitError, skips_unlabelled
 from bflnode.fl.train.fitting import DivergenceError, TrainingConfig, TrainingError
+from bflnode.fl.train.own_check import Trial, stored_samples, tried_network
 from bflnode.fl.train.own_classes import with_model_labels
 from bflnode.fl.train.own_data import as_dataset, first_input, lazy_data, user_loader
 from bflnode.fl.train.own_site import evaluate_model, train_round
-from bflnode.fl.train.own_trial import Trial, stored_samples, tried_network
+from bflnode.fl.train.unlabelled import UnlabelledSplitError, skips_unlabelled
 
 from .adapter import Config, exchanged, seed_all, seed_call
 from .channel import Arrays, Failure, Fault, OwnedArrays, alert, warn

@@ -312,7 +312,7 @@ class NativeRecipe:
 
 @dataclass(frozen=True, slots=True)
 class NativeSite:
-    """The `LoopSite` of `bflnode.fl.train.loop_trial`, for one request."""
+    """The `LoopSite` of `bflnode.fl.train.loop_check`, for one request."""
 
     recipe: NativeRecipe
     path: Path | None

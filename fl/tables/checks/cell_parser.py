@@ -15,10 +15,10 @@ from bflnode.fl.tables.schemas.columns import (
     text_of,
 )
 from bflnode.fl.tables.schemas.translation import OTHER
-from bflnode.fl.tables.values._zones import utc_offset_s
 from bflnode.fl.tables.values.cells import Cell, as_text, is_missing_category, match_key, plain
 from bflnode.fl.tables.values.dates import days_since_epoch, written_date
 from bflnode.fl.tables.values.numerals import is_limit, number_in, numeral
+from bflnode.fl.tables.values.zones import utc_offset_s
 
 Value = float | str | None
 """A number, a text, or None for a missing value."""

@@ -11,10 +11,9 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, printable
-from bflnode.fl.tables.schemas._finding_kinds import AbsentFinding
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
 from bflnode.fl.tables.schemas.derived import operands
-from bflnode.fl.tables.schemas.findings import Finding, counts_text, mapping_line, rows_text
+from bflnode.fl.tables.schemas.findings import AbsentFinding, Finding, counts_text, mapping_line, rows_text
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, ColumnMapping
 from bflnode.fl.tables.schemas.persons import is_identifier
 from bflnode.fl.tables.schemas.schema import Schema

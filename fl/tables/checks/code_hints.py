@@ -18,9 +18,15 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import MAX_CLASS_NAME, Labels
 from bflnode.fl.support.bulk import FIRST_ROWS, first_rows
-from bflnode.fl.tables.schemas._finding_kinds import CodeFinding, RecodedFinding
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable, text_of
-from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, Finding, mapping_line, share_text
+from bflnode.fl.tables.schemas.findings import (
+    SHOWN_VALUES,
+    CodeFinding,
+    Finding,
+    RecodedFinding,
+    mapping_line,
+    share_text,
+)
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, ColumnMapping
 from bflnode.fl.tables.schemas.persons import likely_persons
 from bflnode.fl.tables.schemas.schema import Schema

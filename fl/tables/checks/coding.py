@@ -9,13 +9,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import printable
-from bflnode.fl.tables.schemas._finding_kinds import OtherFinding, UnlistedFinding, UnmatchedFinding
-from bflnode.fl.tables.schemas._unlisted import unanswered
 from bflnode.fl.tables.schemas.columns import CategoryColumn, comparable
 from bflnode.fl.tables.schemas.findings import (
     FEWEST,
     SHOWN_VALUES,
     Finding,
+    OtherFinding,
+    UnlistedFinding,
+    UnmatchedFinding,
     are_many,
     counts_text,
     mapping_line,
@@ -25,12 +26,13 @@ from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.persons import count_persons, likely_persons
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import OTHER, Translated, class_finder, distinct, own_column
+from bflnode.fl.tables.schemas.unlisted import unanswered
 from bflnode.fl.tables.values.numerals import number_in
 from bflnode.fl.tables.values.table import MIN_PERSONS, Column, Table
 
 from . import guessing
-from ._other_values import OtherValues, listed
 from .losses import unread_counts
+from .other_values import OtherValues, listed
 
 MAX_OTHER_SHARE = 0.1
 """An unlisted value in more of the rows, while a level has none, is probably that level under another name."""

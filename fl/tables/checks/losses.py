@@ -7,10 +7,10 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from bflnode.fl.data.samples import printable
-from bflnode.fl.tables.schemas._unlisted import unanswered
 from bflnode.fl.tables.schemas.columns import NumberColumn, text_of
 from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.translation import OTHER, Translated, distinct, matching_labels
+from bflnode.fl.tables.schemas.unlisted import unanswered
 from bflnode.fl.tables.values.cells import as_text, is_missing, is_missing_word, match_key, negative_signs, plain
 from bflnode.fl.tables.values.numerals import is_limit, number_in
 from bflnode.fl.tables.values.raw import IndexedCells

@@ -7,13 +7,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.tables.readers.gaps import CODE_QUESTION, CODES, codes_among, missing_line
-from bflnode.fl.tables.schemas._finding_kinds import WeakUnitFinding, ZeroFinding
 from bflnode.fl.tables.schemas.columns import DATE, NumberColumn, text_of
 from bflnode.fl.tables.schemas.derived import operands
 from bflnode.fl.tables.schemas.findings import (
     FEWEST,
     Finding,
     UnitFinding,
+    WeakUnitFinding,
+    ZeroFinding,
     are_many,
     counts_text,
     mapping_line,

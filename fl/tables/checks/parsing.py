@@ -41,11 +41,11 @@ from bflnode.fl.tables.schemas.translation import (
     own_column,
     translated_labels,
 )
-from bflnode.fl.tables.values._zones import UTC, stated_convention
 from bflnode.fl.tables.values.cells import Cell, plain
 from bflnode.fl.tables.values.numerals import limit_of, number_in
 from bflnode.fl.tables.values.raw import IndexedCells, NumericCells, PackedCells
 from bflnode.fl.tables.values.table import Column, Kind, Reading, Table, text_column
+from bflnode.fl.tables.values.zones import UTC, stated_convention
 
 from .cell_parser import CellParser, Notation, Value, possible_notations
 from .notation import NotationInference

@@ -4,9 +4,8 @@ import logging
 from collections.abc import Iterable
 
 from bflnode.fl.tables.readers.gaps import CODE_QUESTION
-from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding
 from bflnode.fl.tables.schemas.derived import operands
-from bflnode.fl.tables.schemas.findings import Finding, UnitFinding
+from bflnode.fl.tables.schemas.findings import Finding, UnitFinding, UnlistedFinding
 from bflnode.fl.tables.values.table import Ambiguity, Table, name_key
 
 _log = logging.getLogger(__name__)

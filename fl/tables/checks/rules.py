@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 from itertools import compress
 
-from bflnode.fl.tables.schemas._unlisted import mapped_to_other
 from bflnode.fl.tables.schemas.columns import NumberColumn, comparable
 from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, Finding
 from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import toml_key, toml_value
 from bflnode.fl.tables.schemas.translation import distinct, matching_cells, matching_labels
+from bflnode.fl.tables.schemas.unlisted import mapped_to_other
 from bflnode.fl.tables.values.cells import as_text
 from bflnode.fl.tables.values.table import Table
 

@@ -11,10 +11,10 @@ import numpy as np
 
 from bflnode.fl.data.samples import printable
 from bflnode.fl.support.progress import Progress
-from bflnode.fl.tables.values._zones import LOCAL, stated_convention
 from bflnode.fl.tables.values.numerals import MAX_DIGITS
 from bflnode.fl.tables.values.raw import IndexedCells
 from bflnode.fl.tables.values.table import Column, Kind, Reading, Remarks, UnreadableTable
+from bflnode.fl.tables.values.zones import LOCAL, stated_convention
 
 from .layout import UniqueNames
 from .limits import check_shape, check_size

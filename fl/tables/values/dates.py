@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import lru_cache
 
-from ._zones import ZONE
+from .zones import ZONE
 
 EPOCH = datetime.datetime(1970, 1, 1)
 

@@ -4,6 +4,7 @@ Each row of a view is a function of one row of the table and of the public schem
 The result is the same as importing the table's file with that schema, except that the table's split holds.
 """
 
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
@@ -15,15 +16,17 @@ from numpy.typing import NDArray
 from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, MAX_TARGET, LabelledData, Shard
 from bflnode.fl.data.splitting import held_out, split_mark
 from bflnode.fl.support.mapped_arrays import Spool
+from bflnode.fl.tables.checks.cell_parser import CellParser, Notation
 from bflnode.fl.tables.checks.changes import MADE_MISSING, MERGED, REPEATED, UNLISTED
 from bflnode.fl.tables.encoding import fill_inputs
-from bflnode.fl.tables.schemas._stored_mapping import with_lines
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
-from bflnode.fl.tables.schemas.mapping import parse_mapping
+from bflnode.fl.tables.schemas.findings import mapping_line
+from bflnode.fl.tables.schemas.mapping import ColumnMapping, parse_mapping
+from bflnode.fl.tables.schemas.stored_mapping import with_lines
 from bflnode.fl.tables.schemas.translation import NOTHING, OTHER
+from bflnode.fl.tables.values.cells import WORDS
 from bflnode.fl.tables.values.numerals import number_in
 
-from ._merged_levels import merged_level_lines
 from .derivation import Derivation, Filter, level_labels, level_places
 
 BLOCK_CELLS = 2**19
@@ -196,3 +199,27 @@ def _stand_in(empty: LabelledData) -> LabelledData:
     arrays = {name: array for name in names if (array := getattr(empty, name)) is not None}
     rows: dict[str, Any] = {name: np.zeros((1, *array.shape[1:]), array.dtype) for name, array in arrays.items()}
     return replace(empty, **rows)
+
+
+_MARKERS = ("NA", *sorted(word.replace("_", " ") for word in WORDS - {"na"}))
+"""Texts that are missing values beside some levels only. Mappings ignore letter case, so "NA" stands for "na" too."""
+
+
+def merged_level_lines(derived: Derivation, mapping: ColumnMapping) -> Iterator[str]:
+    """Map to `other` each unlisted text that the task's schema alone would read differently than the view."""
+    offered = {column.name: column for column in derived.dictionary.columns}
+    for column in derived.schema.columns:
+        own = offered[column.name]
+        if not isinstance(column, CategoryColumn) or not isinstance(own, CategoryColumn) or column == own:
+            continue
+        renamed, missing = (
+            mapping.value.get(own.name, {}),
+            mapping.reading.missing_in(mapping.column.get(own.name, own.name)),
+        )
+        imported, predicted = (CellParser(one, renamed, missing) for one in (own, column))
+        has_other = OTHER in map(comparable, column.levels)
+        for text in {comparable(text): text for text in (*_MARKERS, *own.levels)}.values():
+            before, now = imported.parse(text, Notation()), predicted.parse(text, Notation())
+            is_unlisted = predicted.known(text) is None and imported.known(text) not in own.missing
+            if is_unlisted and before not in (None, now) and (has_other or now is not None):
+                yield mapping_line("value", own.name, OTHER, text)

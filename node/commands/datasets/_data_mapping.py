@@ -27,7 +27,7 @@ def data_mapping(name: str, output: Path | None, force: bool, home: "Home", as_j
     """
     from bflnode.fl.data.folder_dataset import stored_folder
     from bflnode.fl.data.samples import DatasetError, load_shard
-    from bflnode.fl.tables.schemas._stored_mapping import editable_lines, erased_entry_names
+    from bflnode.fl.tables.schemas.stored_mapping import editable_lines, erased_entry_names
     from bflnode.node.privacy.datasets.store import DatasetStore
     from bflnode.storage.durable import atomic_file
 

@@ -63,8 +63,8 @@ class MappingQuestions:
     def _review(self, path: Path, options: "TableOptions") -> "TableOptions":
         """Save the answers as `data check` does. Without a writable mapping file, only the dataset stores them."""
         from bflnode.fl.data.samples import DatasetError
-        from bflnode.fl.tables.schemas._stored_mapping import StoredMapping, with_lines
         from bflnode.fl.tables.schemas.mapping import mapping_beside
+        from bflnode.fl.tables.schemas.stored_mapping import StoredMapping, with_lines
         from bflnode.node.data.mapping_file import add_to_mapping
 
         def save(site: "SiteTable", lines: list[str]) -> "TableOptions":
@@ -88,7 +88,7 @@ class MappingQuestions:
     def _next_lines(
         self, site: "SiteTable", schema: "Schema", findings: Sequence["Finding"], asked: set[object]
     ) -> list[str]:
-        from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding, UnmatchedFinding
+        from bflnode.fl.tables.schemas.findings import UnlistedFinding, UnmatchedFinding
 
         unlisted = [one for one in findings if isinstance(one, UnlistedFinding | UnmatchedFinding)]
         lines, rejected = list[str](), set[str]()
@@ -127,8 +127,7 @@ class MappingQuestions:
         return self._accept_unlisted
 
     def _ask_about_suggestion(self, finding: "Finding") -> Sequence[str]:
-        from bflnode.fl.tables.schemas._finding_kinds import CodeFinding, ZeroFinding
-        from bflnode.fl.tables.schemas.findings import mapping_line
+        from bflnode.fl.tables.schemas.findings import CodeFinding, ZeroFinding, mapping_line
 
         if not self._may_ask:
             return ()
@@ -151,8 +150,8 @@ class MappingQuestions:
 
     def _ask_about_values(self, finding: "Finding", site: "SiteTable", schema: "Schema") -> Sequence[str]:
         """Offer to count a column's unlisted values as `other`, and otherwise to give each a level."""
-        from bflnode.fl.tables.checks._other_values import OtherValues
-        from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding
+        from bflnode.fl.tables.checks.other_values import OtherValues
+        from bflnode.fl.tables.schemas.findings import UnlistedFinding
 
         is_unlisted = isinstance(finding, UnlistedFinding)
         if is_unlisted and self._accepts_by_flag(f"{finding.column} {finding.text}"):
@@ -177,8 +176,7 @@ class MappingQuestions:
 
 def _ask_without_suggestion(finding: "Finding", site: "SiteTable") -> Sequence[str]:
     """The mapping lines that only the owner knows; empty if the finding has no question, or the owner skips it."""
-    from bflnode.fl.tables.schemas._finding_kinds import AbsentFinding
-    from bflnode.fl.tables.schemas.findings import UnitFinding
+    from bflnode.fl.tables.schemas.findings import AbsentFinding, UnitFinding
 
     if isinstance(finding, AbsentFinding):
         return _ask_for_column(finding.column, site)

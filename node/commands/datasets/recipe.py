@@ -252,8 +252,8 @@ def recipe_add(
     with the same name keeps the interpreter, the requesters and the sandbox. A running node needs no restart.
     """
     from bflnode.consensus.codec.keys import parse_account
-    from bflnode.fl.recipes._source_text import encoding_warnings
     from bflnode.fl.recipes.settings import declared_settings, settings_summary
+    from bflnode.fl.recipes.source_text import encoding_warnings
     from bflnode.node.data.recipes import RecipeStore
 
     if not datasets and not options["validates"]:

@@ -318,12 +318,11 @@ def data_check(
     If the network file has a text encoder instead of a schema, checks the labels and counts truncated and unreadable
     texts.
     """
-    from bflnode.fl.data.repeats import repeats_warning
+    from bflnode.fl.data.duplicate_rows import repeats_warning
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.tables.encoding import encoded
     from bflnode.fl.tables.loading import SiteTable, TableOptions
-    from bflnode.fl.tables.schemas._finding_kinds import UnlistedFinding
-    from bflnode.fl.tables.schemas.findings import Finding
+    from bflnode.fl.tables.schemas.findings import Finding, UnlistedFinding
     from bflnode.fl.tables.schemas.mapping import mapping_beside
     from bflnode.node.data.mapping_file import add_to_mapping
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from bflnode.fl.sums.analysis_registry import analyses_with
+from bflnode.fl.formulas.analysis_registry import analyses_with
 from bflnode.node.commands.console.node_config import node_config_option
 from bflnode.node.commands.console.options import (
     CommandError,

@@ -54,8 +54,8 @@ def model_curves(
     The figure shows the shared model, or the --model file, in each column's own units. It describes a prediction model
     with privacy noise, not causal effects. --json prints all terms, from which a prediction can be reproduced.
     """
-    from bflnode.fl.models._gam import GAM
-    from bflnode.fl.serving import _gam_terms
+    from bflnode.fl.models.gam import GAM
+    from bflnode.fl.serving import gam_terms
     from bflnode.node.reports._gam_figures import CAUTION, Figures
     from bflnode.storage.durable import atomic_file
 
@@ -64,7 +64,7 @@ def model_curves(
             raise click.UsageError(f"the figure is SVG: end {printable(output)} with .svg.")
         require_free(output, force)
     found = table_model(home, "drawing curves", (GAM,), model_file, choice)
-    terms = found.inspect(_gam_terms.model_curves)
+    terms = found.inspect(gam_terms.model_curves)
     known = [curve["columns"][0] for curve in terms["curves"]]
     if unknown := [name for name in columns if name not in known]:
         raise CommandError(printable(f"the model has no column {unknown[0]!r}: `bflnode model importance` lists them"))

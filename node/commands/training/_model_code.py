@@ -41,7 +41,7 @@ def model_code(file: Path, output: Path | None, as_json: bool) -> None:
     `bflnode model predict`. An unpacked folder is a recipe. Control characters are shown as escapes. Python files are
     decoded and divided into lines as Python does.
     """
-    from bflnode.fl.recipes._source_text import review_warnings
+    from bflnode.fl.recipes.source_text import review_warnings
 
     digest, files = _read(file)
     if output is not None:
@@ -85,7 +85,7 @@ def _read(file: Path) -> tuple[str, dict[str, bytes]]:
 
 
 def _unpack(files: dict[str, bytes], folder: Path) -> None:
-    from bflnode.fl.recipes._carried_code import write_files
+    from bflnode.fl.recipes.carried_code import write_files
 
     try:
         if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
@@ -96,7 +96,7 @@ def _unpack(files: dict[str, bytes], folder: Path) -> None:
 
 
 def _text(name: str, content: bytes) -> str | None:
-    from bflnode.fl.recipes._source_text import source_text
+    from bflnode.fl.recipes.source_text import source_text
 
     try:
         return source_text(name, content)
@@ -106,7 +106,7 @@ def _text(name: str, content: bytes) -> str | None:
 
 def _show(texts: dict[str, str | None], digest: str, output: Path | None) -> None:
     """Lines are numbered, so that no file's text can pass for a heading or for the hash."""
-    from bflnode.fl.recipes._source_text import source_lines
+    from bflnode.fl.recipes.source_text import source_lines
 
     for name, text in texts.items():
         if output is not None:

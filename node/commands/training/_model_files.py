@@ -141,7 +141,7 @@ def _weights(content: bytes, predictor: "Predictor | None") -> bytes:
 
 def _program(content: bytes, form: str, predictor: "Predictor | None", raw_images: bool) -> bytes:
     """The file of a program, made of a model's described file."""
-    from bflnode.fl.serving._export_about import input_statement
+    from bflnode.fl.serving.export.about import input_statement
     from bflnode.node.data.model_files import export_program
 
     if sys.stderr.isatty():

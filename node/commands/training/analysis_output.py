@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from bflnode.fl.sums.analyses.results import Findings
+from bflnode.fl.analyses.results import Findings
 from bflnode.node.commands.console.options import CommandError
 from bflnode.node.commands.console.output import printable
 from bflnode.node.reports.analysis_files import check_free, result_files, write_files

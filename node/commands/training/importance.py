@@ -39,9 +39,9 @@ def model_importance(home: "Home", as_json: bool, model_file: Path | None = None
 
     Neither shows a cause.
     """
-    from bflnode.fl.models._gam import GAM
     from bflnode.fl.models.forest import TREES, importances
-    from bflnode.fl.serving._gam_terms import ranked_terms
+    from bflnode.fl.models.gam import GAM
+    from bflnode.fl.serving.gam_terms import ranked_terms
 
     found = table_model(home, "feature importance", (TREES, GAM), model_file, choice)
     answer = dict(found.identity)

@@ -35,8 +35,8 @@ if TYPE_CHECKING:
     from bflnode.fl.data.samples import Inputs, Shard
     from bflnode.fl.scoring.comparison import Outputs
     from bflnode.fl.scoring.decision_rule import ModelFunction, Threshold
-    from bflnode.fl.serving._command_inputs import CommandInputs
-    from bflnode.fl.serving._model_base import ModelBase
+    from bflnode.fl.serving.command_inputs import CommandInputs
+    from bflnode.fl.serving.model_base import ModelBase
     from bflnode.fl.serving.predictions import Predictions
     from bflnode.fl.serving.unlabelled import Unlabelled
     from bflnode.fl.tables.schemas.schema import Schema
@@ -249,8 +249,8 @@ def _predict_with_export(
     model: "ModelBase", source: _Input, rule: "Threshold | None", output: Path | None, as_json: bool
 ) -> "tuple[Predictions, dict[str, Any]]":
     """Predict, write any output file, and return the predictions with the model's keys for `--json`."""
-    from bflnode.fl.serving._command_inputs import CommandInputs
-    from bflnode.fl.serving._model_base import consumer_of
+    from bflnode.fl.serving.command_inputs import CommandInputs
+    from bflnode.fl.serving.model_base import consumer_of
     from bflnode.node.data.prediction_file import ExportPredictionFile, save_predictions
 
     _check_output(output, has_classes=True, needs_classes=False)
@@ -258,7 +258,7 @@ def _predict_with_export(
     if not names:
         raise CommandError("this model returns arrays instead of classes: call `bflnode.load_model(FILE).predict`")
     if model._lacks_site_schema and not source.is_prepared:
-        from bflnode.fl.serving._own_inputs import NO_SITE_SCHEMA  # imports torch
+        from bflnode.fl.serving.own_inputs import NO_SITE_SCHEMA  # imports torch
 
         raise CommandError(NO_SITE_SCHEMA)
     if model._file_warning:
@@ -350,7 +350,7 @@ def _report(
 
 def _emit_records(answer: dict[str, Any], predictions: "Predictions") -> None:
     """Print the JSON that `emit` would, without holding all predictions in memory."""
-    from bflnode.fl.support._json_text import list_chunks
+    from bflnode.fl.support.json_text import list_chunks
 
     start, _, end = json.dumps({**answer, "predictions": []}, indent=2).rpartition("[]")
     for chunk in chain([start], list_chunks(predictions.records(), depth=1), [end, "\n"]):
@@ -471,8 +471,8 @@ def _predictions(
     gam: "Tensors | None",
 ) -> "Predictions":
     from bflnode.fl.scoring.decision_rule import prediction_of
-    from bflnode.fl.serving._gam_reasons import with_contributions
-    from bflnode.fl.serving._outcome_range import with_range_notes
+    from bflnode.fl.serving.gam_reasons import with_contributions
+    from bflnode.fl.serving.outcome_range import with_range_notes
     from bflnode.fl.serving.predictions import Predictions
 
     kept = [samples.rows.table.column(name) for name in keep] if samples.rows is not None else []
@@ -487,7 +487,7 @@ def _predictions(
 
 def _gam_of(predictor: "Predictor") -> "Tensors | None":
     """The tensors that predict, if they are those of a `gam` model."""
-    from bflnode.fl.models._gam import GAM
+    from bflnode.fl.models.gam import GAM
     from bflnode.fl.tensors.weights import parse
 
     model = predictor.model

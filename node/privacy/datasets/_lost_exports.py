@@ -13,7 +13,7 @@ from itertools import chain
 
 from bflnode.fl.data.overlap import fingerprints, shared_records, shared_units, without_known
 from bflnode.fl.data.samples import DatasetError, Shard
-from bflnode.fl.dp.row_matching import NOBODY, without_rows
+from bflnode.fl.linkage.row_matching import NOBODY, without_rows
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.data.datasets import MAX_REMEMBERED
 from bflnode.node.formatting import listed, short

@@ -37,8 +37,8 @@ from bflnode.fl.data.overlap import (
 )
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.data.splitting import light_records
-from bflnode.fl.dp.former_people import Former
-from bflnode.fl.dp.row_matching import without_rows
+from bflnode.fl.linkage.former_people import Former
+from bflnode.fl.linkage.row_matching import without_rows
 from bflnode.fl.tables.schemas.persons import identifiers_of
 from bflnode.fl.tables.values.table import Table
 from bflnode.node.config.home import KEY_MODE, HomeError

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from bflnode.fl.data.samples import Shard, read_npz
 from bflnode.fl.tables.checks.changes import REPEATED
-from bflnode.fl.tables.schemas._stored_mapping import without_no_unit
 from bflnode.fl.tables.schemas.mapping import NO_UNIT, declares_no_unit
+from bflnode.fl.tables.schemas.stored_mapping import without_no_unit
 from bflnode.node.data.datasets import MAX_REMEMBERED
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import LedgerEntry

@@ -29,7 +29,7 @@ def empty_columns(path: Path) -> tuple[str, ...]:
 @lru_cache(maxsize=MAX_REMEMBERED)
 def has_rows(view: Path, analysis: SumTask) -> bool:
     """Whether an analysis uses any row of a view. If it cannot use the view at all, other checks give the reason."""
-    from bflnode.fl.sums.analyses.rows import Selection
+    from bflnode.fl.analyses.rows import Selection
 
     try:
         return len(Selection(analysis).rows(load_shard(view))) > 0

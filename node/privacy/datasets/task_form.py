@@ -11,7 +11,7 @@ from bflnode.fl.data.class_matching import class_numbers
 from bflnode.fl.data.class_names import unknown
 from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.data.samples import Shard, numbered_classes, relabelled
-from bflnode.fl.images._pixels import MODES
+from bflnode.fl.images.pixels import MODES
 from bflnode.fl.models.architectures import MAX_SIDE, architecture
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import Summary, shown

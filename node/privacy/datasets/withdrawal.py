@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.data.splitting import held_out
-from bflnode.fl.dp.linkage import Tokens
-from bflnode.fl.dp.people import People
-from bflnode.fl.dp.replacement import Replacement
-from bflnode.fl.dp.row_matching import is_renumbered
+from bflnode.fl.linkage.people import People
+from bflnode.fl.linkage.replacement import Replacement
+from bflnode.fl.linkage.row_matching import is_renumbered
+from bflnode.fl.linkage.tables import Tokens
 from bflnode.node.privacy.policy import PolicyError
 
 from .people import Holder, Match, datasets_text

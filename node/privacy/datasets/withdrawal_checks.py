@@ -13,8 +13,8 @@ from typing import Protocol
 
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.data.splitting import held_out
-from bflnode.fl.dp.row_matching import NOBODY, identifier_hashes, without_rows
 from bflnode.fl.encoders.cache import clear_cache
+from bflnode.fl.linkage.row_matching import NOBODY, identifier_hashes, without_rows
 from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.values.table import Table, name_key
 from bflnode.fl.tables.views.keys import Keys

@@ -12,8 +12,8 @@ from typing import Literal
 
 from pydantic import TypeAdapter, ValidationError
 
-from bflnode.fl.dp.record_hashes import Columns
-from bflnode.fl.dp.row_matching import NOBODY, Owners
+from bflnode.fl.linkage.record_hashes import Columns
+from bflnode.fl.linkage.row_matching import NOBODY, Owners
 from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.storage.durable import is_present, write_durably

@@ -10,8 +10,9 @@ from typing import Literal
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.data.splitting import held_out
-from bflnode.fl.dp.people import People
-from bflnode.fl.dp.row_matching import (
+from bflnode.fl.encoders.cache import cache_size_bytes
+from bflnode.fl.linkage.people import People
+from bflnode.fl.linkage.row_matching import (
     NOBODY,
     Owners,
     RowMatch,
@@ -20,7 +21,6 @@ from bflnode.fl.dp.row_matching import (
     match_rows,
     without_rows,
 )
-from bflnode.fl.encoders.cache import cache_size_bytes
 from bflnode.fl.tables.checks.mapped_cells import entry_names, orphaned_cells, untraced_entries
 from bflnode.fl.tables.schemas.persons import BLANK
 from bflnode.fl.tables.values.table import name_key

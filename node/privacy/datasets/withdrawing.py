@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 
 from bflnode.fl.data.samples import load_shard
-from bflnode.fl.dp.row_matching import NOBODY, without_rows
+from bflnode.fl.linkage.row_matching import NOBODY, without_rows
 from bflnode.node.api.learning_types import Json
 from bflnode.node.clock import now_ms
 from bflnode.node.config.testnet_notes import delete_notes

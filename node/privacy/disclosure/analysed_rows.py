@@ -20,7 +20,7 @@ from .requests import analysis_task
 
 def analysed_rows(store: DatasetStore, task: TaskView, entry: LedgerEntry) -> int:
     """The rows that an analysis uses of an entry's dataset; 0 if that version is gone, or the task cannot use it."""
-    from bflnode.fl.sums.analyses.rows import Selection
+    from bflnode.fl.analyses.rows import Selection
 
     assert task.terms is not None, "an analysis has terms"
     path = store.path(entry.dataset)

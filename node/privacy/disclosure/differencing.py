@@ -22,20 +22,20 @@ from itertools import chain
 from pydantic import TypeAdapter
 
 from bflnode.consensus.chain.task import TaskStatus
+from bflnode.fl.analyses.differencing.columns import Positions
+from bflnode.fl.analyses.differencing.empty_cells import rows_set_apart
+from bflnode.fl.analyses.differencing.history import Earlier, Isolated, history_of, newly_isolated
+from bflnode.fl.analyses.differencing.overlaps import SUBSET_CHECK_VERSION, SiteRows, SubsetOverlaps, omitted_tasks
+from bflnode.fl.analyses.differencing.pins import Pin
+from bflnode.fl.analyses.differencing.use import Use
+from bflnode.fl.analyses.site_counts.isolation import isolating_analyses
+from bflnode.fl.analyses.staged.engine import CHECKED, StagedEngine
+from bflnode.fl.analyses.staged.expansion import member_tasks
+from bflnode.fl.analyses.staged.members import Stage
+from bflnode.fl.analyses.staged.site_rules import SiteRules
+from bflnode.fl.analyses.state import State, Status
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.sums.analyses.differencing.columns import Positions
-from bflnode.fl.sums.analyses.differencing.empty_cells import rows_set_apart
-from bflnode.fl.sums.analyses.differencing.history import Earlier, Isolated, history_of, newly_isolated
-from bflnode.fl.sums.analyses.differencing.overlaps import SUBSET_CHECK_VERSION, SiteRows, SubsetOverlaps, omitted_tasks
-from bflnode.fl.sums.analyses.differencing.pins import Pin
-from bflnode.fl.sums.analyses.differencing.use import Use
-from bflnode.fl.sums.analyses.staged.engine import CHECKED, StagedEngine
-from bflnode.fl.sums.analyses.staged.expansion import member_tasks
-from bflnode.fl.sums.analyses.staged.members import Stage
-from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
-from bflnode.fl.sums.analyses.state import State, Status
 from bflnode.fl.sums.ring import Vector
-from bflnode.fl.sums.site_counts.isolation import isolating_analyses
 from bflnode.fl.tables.views.derivation import listed
 from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.context import GateContext, TaskView

@@ -19,9 +19,9 @@ from pathlib import Path
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.sum_terms import FIRST_VERSION
 from bflnode.consensus.chain.terms import NO_BLOB, Terms, selection_of
+from bflnode.fl.analyses.differencing.pins import OTHER_TIMES
 from bflnode.fl.data.samples import DatasetError, load_shard
-from bflnode.fl.sums.analyses.differencing.pins import OTHER_TIMES
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS
 from bflnode.node.data.datasets import MAX_REMEMBERED, OTHER_SCHEMA, summary
 from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.context import GateContext, TaskView
@@ -238,7 +238,7 @@ def _require_schema(store: DatasetStore, task: TaskView, name: str) -> None:
 @lru_cache(maxsize=MAX_REMEMBERED)
 def _footprint(path: Path, _version: str, specification: TaskSpecification, terms: Terms) -> Mapping[str, str] | str:
     """The footprint, or the reason why there is none: each status asks again, and must not load the dataset."""
-    from bflnode.fl.sums.analyses.footprint import footprint
+    from bflnode.fl.analyses.footprint import footprint
 
     shard = load_shard(path)
     try:
@@ -277,7 +277,7 @@ def _differences(
 
 
 def _footprint_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: LedgerEntry) -> Sequence[str]:
-    from bflnode.fl.sums.analyses.footprint import conflicts
+    from bflnode.fl.analyses.footprint import conflicts
 
     registration = last_registration(store.ledger.entries(other.key))
     pinned = {key: digest for key, digest in (registration.footprint if registration else ()) if key != PIN}

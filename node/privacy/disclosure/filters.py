@@ -8,9 +8,9 @@ A staged analysis with such a filter fails alone, by an anonymous objection. Any
 from functools import lru_cache
 from pathlib import Path
 
+from bflnode.fl.analyses.site_counts.filters import FilterEffect, analysis_effects, narrowed, view_effects
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.formulas.text import subset_text
-from bflnode.fl.sums.site_counts.filters import FilterEffect, analysis_effects, narrowed, view_effects
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.fl.tables.views.derivation import Derivation

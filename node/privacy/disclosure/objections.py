@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bflnode.consensus.codec.types import Hash
-from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
+from bflnode.fl.analyses.staged.site_rules import SiteRules
 from bflnode.fl.support.text_file import parse_json
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.store import DatasetStore

@@ -6,8 +6,8 @@ data/privacy/row-sets/ID
 from functools import partial
 from pathlib import Path
 
-from bflnode.fl.sums.analyses.differencing.pins import Pin
-from bflnode.fl.sums.analyses.differencing.serialisation import file_name, parse_pin, pin_files
+from bflnode.fl.analyses.differencing.pins import Pin
+from bflnode.fl.analyses.differencing.serialisation import file_name, parse_pin, pin_files
 from bflnode.node.config.home import KEY_MODE, Home
 from bflnode.node.privacy.held import ensure_folder
 from bflnode.storage.durable import write_durably

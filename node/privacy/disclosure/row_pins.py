@@ -5,13 +5,13 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any, TypeVar
 
+from bflnode.fl.analyses.differencing.columns import Columns
+from bflnode.fl.analyses.differencing.pins import Comparison, Pin, compare
+from bflnode.fl.analyses.differencing.serialisation import pin_files
+from bflnode.fl.analyses.differencing.use import Use, read_use
+from bflnode.fl.analyses.footprint import footprint
+from bflnode.fl.analyses.staged.expansion import member_tasks
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.sums.analyses.differencing.columns import Columns
-from bflnode.fl.sums.analyses.differencing.pins import Comparison, Pin, compare
-from bflnode.fl.sums.analyses.differencing.serialisation import pin_files
-from bflnode.fl.sums.analyses.differencing.use import Use, read_use
-from bflnode.fl.sums.analyses.footprint import footprint
-from bflnode.fl.sums.analyses.staged.expansion import member_tasks
 from bflnode.node.config.home import read_seed
 from bflnode.node.data.datasets import MAX_REMEMBERED, summary
 from bflnode.node.privacy.accounting.budget import last_registration

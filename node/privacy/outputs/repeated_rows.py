@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 
-from bflnode.fl.data.repeats import find_pooled_repeats, find_repeats, stored_values
+from bflnode.fl.data.duplicate_rows import find_pooled_repeats, find_repeats, stored_values
 from bflnode.fl.scoring.comparison import Comparison, with_verdict
 from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.scoring.verdict import Verdict

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from bflnode.consensus.chain.transaction import TaskPublish
-from bflnode.fl.dp.people import People
+from bflnode.fl.linkage.people import People
 from bflnode.node.privacy.datasets.people import Holder, Match
 from bflnode.node.privacy.datasets.published_samples import SAMPLES, save_sample_record
 from bflnode.node.privacy.datasets.store import DatasetStore

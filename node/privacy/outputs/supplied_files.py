@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from bflnode.consensus.codec.blob import manifest_of
-from bflnode.fl.dp.people import People
+from bflnode.fl.linkage.people import People
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, content_fingerprint, read_model
 from bflnode.fl.recipes.folder import recipe_files
 from bflnode.fl.tensors.fingerprints import Fingerprint

@@ -12,7 +12,7 @@ from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.class_rates import SITE
 from bflnode.fl.data.overlap import shared_records
 from bflnode.fl.data.splitting import all_records
-from bflnode.fl.dp.people import People
+from bflnode.fl.linkage.people import People
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
 from bflnode.node.privacy.context import GateContext, TaskView

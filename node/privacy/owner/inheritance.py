@@ -12,7 +12,7 @@ from itertools import permutations
 from typing import Any
 
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.dp.people import People
+from bflnode.fl.linkage.people import People
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tables.views.derivation import listed

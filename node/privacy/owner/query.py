@@ -10,11 +10,11 @@ from contextlib import suppress
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.terms import plan_id
 from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.analyses.site_counts.rows import analysis_rows, people_text, training_rows
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.formulas.terms import number_text, quoted
 from bflnode.fl.formulas.text import formula_text, request_text, subset_text
 from bflnode.fl.models.architectures import UnknownArchitecture, architecture
-from bflnode.fl.sums.site_counts.rows import analysis_rows, people_text, training_rows
 from bflnode.fl.tables.schemas.columns import TargetClass, text_of
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.query_types import Query, QueryPart, QueryRisk

@@ -10,9 +10,9 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
-from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.forest import TREES
-from bflnode.fl.scoring._mean_check import differs_notably
+from bflnode.fl.models.gam import GAM
+from bflnode.fl.scoring.mean_check import differs_notably
 from bflnode.node.api.comparison_text import baseline, is_withheld
 from bflnode.node.api.site_model_text import CLIPPED_MEAN, means_text
 from bflnode.node.api.site_model_types import LOCAL_ONLY, NextStep

@@ -10,9 +10,9 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.encoders import BUILT_IN, EncoderError, load_encoder
 from bflnode.fl.encoders.checkpoint import require_packages
 from bflnode.fl.images.folder import MODEL_SIDE
-from bflnode.fl.models._gam import GAM
 from bflnode.fl.models.architectures import MAX_SIDE
 from bflnode.fl.models.forest import TREES
+from bflnode.fl.models.gam import GAM
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.schemas.schema_text import schema_beside, toml_value
 from bflnode.node.config.home import HomeError, expanded

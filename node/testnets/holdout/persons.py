@@ -5,7 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from bflnode.fl.data.samples import DatasetError, Shard, naming
-from bflnode.fl.dp.linkage import Tokens
+from bflnode.fl.linkage.tables import Tokens
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions, split_off_tests
 from bflnode.fl.loaders.texts import read_texts, with_persons

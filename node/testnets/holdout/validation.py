@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from bflnode.consensus.chain.terms import takes_size_allowance
-from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, concatenated
 from bflnode.fl.data.splitting import all_records
 from bflnode.fl.data.validation_split import FEW_SAMPLES, keyed_validation_rows, shuffled, validation_rows
-from bflnode.fl.dp.row_matching import without_rows
+from bflnode.fl.linkage.row_matching import without_rows
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of

@@ -12,9 +12,9 @@ from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.rounds.screening.sum_bounds import judge_sums
 from bflnode.consensus.rounds.screening.verdicts import screen_updates
-from bflnode.fl.sums._screen import measure
+from bflnode.fl.engines import engine_for
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.methods import engine_for
+from bflnode.fl.sums.screening import measure
 from tests.consensus.rounds import test_sum_bounds as ledger
 
 from .inputs import integers, uneven

@@ -5,13 +5,13 @@ from collections.abc import Callable
 from copy import deepcopy
 from typing import Any
 
-from bflnode.fl.sums import newton
-from bflnode.fl.sums._gam import engine as gam
-from bflnode.fl.sums.analyses.engine import AnalysisEngine
-from bflnode.fl.sums.analyses.staged.engine import StagedEngine
+from bflnode.fl.analyses.engine import AnalysisEngine
+from bflnode.fl.analyses.private.engine import PrivateEngine
+from bflnode.fl.analyses.staged.engine import StagedEngine
+from bflnode.fl.sums.class_means import engine as heads
 from bflnode.fl.sums.engine import RoundResult, RoundStart
-from bflnode.fl.sums.heads import engine as heads
-from bflnode.fl.sums.private.engine import PrivateEngine
+from bflnode.fl.sums.gam import engine as gam
+from bflnode.fl.sums.newton import engine as newton
 from bflnode.fl.sums.ring import Total
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.sums.trees import engine as trees

@@ -8,8 +8,8 @@ from dataclasses import replace
 
 import numpy as np
 
+from bflnode.fl.engines import engine_for
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.ring import Total
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass

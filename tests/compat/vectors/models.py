@@ -20,14 +20,14 @@ from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.selection_terms import Report, SelectionTerms
 from bflnode.consensus.chain.specification import AggregationFunctionId, Weighting
 from bflnode.consensus.rounds.clustering.spectral import centroids, cluster, matrix_from_triangle
-from bflnode.fl.aggregate.optimiser import SECOND, Step
-from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRATEGIES
+from bflnode.fl.aggregate.server_optimiser import SECOND, Step
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec, TaskManifest
+from bflnode.fl.engines import engine_for
 from bflnode.fl.models.task_model import compressed_format, task_model
 from bflnode.fl.recipes.learner import trial
 from bflnode.fl.recipes.validation import pack_arrays
-from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.ring import encode
 from bflnode.fl.sums.task import MEAN, NEWTON, SumTask
 from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass

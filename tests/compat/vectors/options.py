@@ -6,9 +6,9 @@ from itertools import product
 import numpy as np
 
 from bflnode.fl.data.manifest import EncoderSpec, Preprocessing, TaskManifest
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+from bflnode.fl.engines import engine_for
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.sums.engine import RoundResult, RoundStart
-from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import CLASS_MEANS, SumTask
 from tests.fl.sums.analyses import untidy_study as untidy

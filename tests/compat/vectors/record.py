@@ -23,7 +23,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from bflnode.fl.sums.methods import engine_for
+from bflnode.fl.engines import engine_for
 from tests.compat.released import REPOSITORY, Released
 
 from .capture import Capture

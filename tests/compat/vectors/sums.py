@@ -13,9 +13,9 @@ from typing import Any
 import msgpack
 import numpy as np
 
-from bflnode.fl.sums.analyses.report import findings
+from bflnode.fl.analyses.report import findings
+from bflnode.fl.engines import engine_for
 from bflnode.fl.sums.engine import RoundResult, RoundStart
-from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.ring import SpoiltSumError, Total
 from bflnode.fl.sums.task import ANALYSES, SumTask
 from bflnode.fl.tensors.weights import serialize

@@ -14,7 +14,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, terms_in_force, unsupported_t
 from bflnode.consensus.chain.transaction import screened_body
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.rounds.screening.verdicts import context_for, screen_updates
-from bflnode.fl.aggregate.screen import measure_fully
+from bflnode.fl.aggregate.screening import measure_fully
 from bflnode.node.runtime.screening_health import ScreeningLog
 from tests.consensus.economy.contract_harness import TERMS, ordered
 

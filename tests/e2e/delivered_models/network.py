@@ -57,7 +57,7 @@ class Network(Consortium):
         super().__init__()
         self.validator, self.kinds, self.site = REQUESTER, kinds, SITE
         self.event, self.first_scores = "undisturbed", {}
-        self._libraries = ["bflnode.fl.train.own_trial", *(LIBRARIES[name] for name in kinds if name in LIBRARIES)]
+        self._libraries = ["bflnode.fl.train.own_check", *(LIBRARIES[name] for name in kinds if name in LIBRARIES)]
 
     def found(self) -> None:
         members = (REQUESTER, *SITES)

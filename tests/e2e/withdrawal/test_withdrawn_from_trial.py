@@ -12,7 +12,7 @@ import torch
 from bflnode import client, load_model, studies
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import all_records
-from bflnode.fl.dp.row_matching import identifier_hashes
+from bflnode.fl.linkage.row_matching import identifier_hashes
 from bflnode.node.config.home import HomeError
 from tests.compat.studies import save_table
 from tests.e2e.network import run_program

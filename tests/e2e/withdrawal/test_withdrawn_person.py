@@ -13,9 +13,9 @@ import pytest
 
 from bflnode import studies
 from bflnode.fl.data.samples import as_float, load_shard
-from bflnode.fl.dp.row_matching import identifier_hashes
+from bflnode.fl.linkage.row_matching import identifier_hashes
 from bflnode.fl.models.model_file import read_model
-from bflnode.fl.recipes._carried_code import carried_files
+from bflnode.fl.recipes.carried_code import carried_files
 from bflnode.fl.tensors.weights import SIZE_PREFIX
 from bflnode.node.api.site_scores import is_scoring
 from bflnode.node.privacy.datasets.store import DatasetStore

@@ -9,8 +9,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.fl.aggregate.optimiser import Step
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS
+from bflnode.fl.aggregate.server_optimiser import Step
 from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.tensors.weights import DType, TensorSpec, parse, serialize

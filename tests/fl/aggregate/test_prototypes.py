@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from hypothesis.extra import numpy as numpy_strategies
 
 from benchmarks import cancelling_weights
-from bflnode.fl.aggregate.prototypes import (
+from bflnode.fl.aggregate.paa_prototypes import (
     MIN_CATEGORY_SAMPLES,
     SampleLimits,
     choose_probe,

@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain import screen_records
-from bflnode.fl.aggregate.screen import clipped_model, measure_fully
-from bflnode.fl.aggregate.updates import UpdateSums
+from bflnode.fl.aggregate.screening import clipped_model, measure_fully
+from bflnode.fl.aggregate.update_similarity import UpdateSums
 from bflnode.fl.support import threads
 
 

@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.rounds.clustering.spectral import cluster
-from bflnode.fl.aggregate.prototypes import CORRELATION_SCALE
-from bflnode.fl.aggregate.updates import common_part, update_correlations
+from bflnode.fl.aggregate.paa_prototypes import CORRELATION_SCALE
+from bflnode.fl.aggregate.update_similarity import common_part, update_correlations
 from bflnode.fl.tensors.arithmetic import CHUNK_ELEMENTS
 from bflnode.fl.tensors.weights import Tensor
 

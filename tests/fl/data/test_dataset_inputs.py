@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from bflnode.fl.data._image_transform import replay
 from bflnode.fl.data._input_record import InputRecord
+from bflnode.fl.data.image_transform import replay
 from bflnode.fl.data.sample_trees import ArrayForm
 from bflnode.fl.data.samples import load_shard, save_shard
 from bflnode.fl.data.stand_in import stand_in

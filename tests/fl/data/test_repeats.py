@@ -1,7 +1,7 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.data.repeats import Repeats, find_pooled_repeats, find_repeats
+from bflnode.fl.data.duplicate_rows import Repeats, find_pooled_repeats, find_repeats
 
 
 def measurements(rows, seed=0):

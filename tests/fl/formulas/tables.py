@@ -6,7 +6,7 @@ from pathlib import Path
 import numpy as np
 
 from bflnode.fl.data.samples import LabelledData, Shard
-from bflnode.fl.sums.plans.building import build_plan
+from bflnode.fl.formulas.plans.building import build_plan
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tables.schemas.schema import Schema

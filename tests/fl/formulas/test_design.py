@@ -6,10 +6,10 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from bflnode.fl.analyses.design import Design
+from bflnode.fl.analyses.rows import Selection
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.formulas.terms import Factor, PlanError
-from bflnode.fl.sums.analyses.design import Design
-from bflnode.fl.sums.analyses.rows import Selection
 from tests.fl.formulas.tables import FOLDER, planned_task, read_table, shard_of
 from tests.fl.sums.analyses.sites import Study, values_of
 

@@ -5,13 +5,13 @@ from dataclasses import replace
 
 import pytest
 
+from bflnode.fl.analyses import analysis_engine
 from bflnode.fl.formulas.parser import parse_formula, parse_subset
 from bflnode.fl.formulas.plan import Plan
+from bflnode.fl.formulas.plans.building import build_plan
 from bflnode.fl.formulas.terms import Condition, PlanError, product_label
 from bflnode.fl.formulas.text import formula_text, plan_lines, subset_text
 from bflnode.fl.formulas.variables import Variables
-from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.plans.building import build_plan
 from bflnode.fl.tables.schemas.schema import Schema
 from tests.fl.formulas.tables import DICTIONARY, planned_task
 

@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 import torch
 
+from bflnode.fl.methods.dp_sgd import noise_multiplier
 from bflnode.fl.methods.method import MethodError
-from bflnode.fl.methods.private import noise_multiplier
 from bflnode.fl.methods.registry import make_method
 from bflnode.fl.models.inference import repeatable_torch
 

@@ -5,8 +5,8 @@ from collections import defaultdict
 import numpy as np
 import pytest
 
-from bflnode.fl.methods._state import decode_state, encode_state
 from bflnode.fl.methods.method import MethodError
+from bflnode.fl.methods.state import decode_state, encode_state
 
 
 def test_values_keep_their_types_and_arrays_stay_writable():

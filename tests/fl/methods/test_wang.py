@@ -8,11 +8,11 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.economy import reputation as ledger
-from bflnode.fl.methods._mechanism import Decision, decide
-from bflnode.fl.methods._state import decode_state, encode_state
-from bflnode.fl.methods._wang import shapley_values
+from bflnode.fl.methods.mechanism import Decision, decide
 from bflnode.fl.methods.method import AggregationInput, MethodError
 from bflnode.fl.methods.registry import make_method
+from bflnode.fl.methods.state import decode_state, encode_state
+from bflnode.fl.methods.wang import shapley_values
 from bflnode.fl.train.local import measure
 from bflnode.methods import Bfln, Wang
 from tests.fl.methods.clients import data, gathered, initial, sent

@@ -5,12 +5,12 @@ from itertools import combinations
 import numpy as np
 
 from bflnode.fl.data.samples import LabelledData
-from bflnode.fl.models._gam import EDGES, FUNCTIONS, PAIRS, Gam, Pair
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.forest import score_count
+from bflnode.fl.models.gam import EDGES, FUNCTIONS, PAIRS, Gam, Pair
 from bflnode.fl.models.model_file import ModelDescription
-from bflnode.fl.tables._gam_columns import gam_columns
 from bflnode.fl.tables.encoding import fill_inputs
+from bflnode.fl.tables.gam_columns import gam_columns
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import serialize

@@ -7,11 +7,11 @@ import sys
 import numpy as np
 import pytest
 
-from bflnode.fl.models._gam import CELLS, EDGES, Column, Gam, Pair, cells, gam_outputs
 from bflnode.fl.models.architectures import UnknownArchitecture, architecture
+from bflnode.fl.models.gam import CELLS, EDGES, Column, Gam, Pair, cells, gam_outputs
 from bflnode.fl.scoring.evaluation import evaluate_outputs, log_probabilities
 from bflnode.fl.serving.site_model import SiteModel
-from bflnode.fl.sums._gam_tuning import tuned_gam
+from bflnode.fl.sums.gam.local import tuned_gam
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.data.model_files import export_program, load_model

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from bflnode.fl.aggregate.strategies import AggregationRule, Contribution, outputs
-from bflnode.fl.aggregate.updates import update_correlations
+from bflnode.fl.aggregate.update_similarity import update_correlations
 from bflnode.fl.data.manifest import EncoderSpec, ManifestError, Preprocessing, RecipeSpec, TaskManifest
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.models.task_model import manifest_bytes, task_model

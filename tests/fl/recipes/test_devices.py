@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from bflnode.fl.recipes import RecipeConfig, calls, trial_steps
+from bflnode.fl.recipes import RecipeConfig, calls, check_steps
 from bflnode.fl.recipes.check import check_recipe
 from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.fl.recipes.installation import RecipeError, Sandbox
@@ -151,8 +151,8 @@ def test_a_recipe_that_always_fails_blames_no_setting(tmp_path, digits_file, mon
 
 def test_a_limit_of_the_requesters_machine_ends_a_trial_without_failing_it(monkeypatch):
     def trial(fault):
-        monkeypatch.setattr(trial_steps, "run_on_module", Mock(side_effect=RecipeError("reworded", fault=fault)))
-        return trial_steps.try_steps(Mock(), {}, None, RecipeConfig())
+        monkeypatch.setattr(check_steps, "run_on_module", Mock(side_effect=RecipeError("reworded", fault=fault)))
+        return check_steps.try_steps(Mock(), {}, None, RecipeConfig())
 
     assert trial(Fault.KILLED) == "it was killed, possibly for lack of memory on this machine"
     with pytest.raises(RecipeError):

@@ -4,8 +4,8 @@ import ast
 
 import pytest
 
-from bflnode.fl.recipes._source_text import review_warnings, source_lines, source_text
 from bflnode.fl.recipes.difference import recipe_changes, visible
+from bflnode.fl.recipes.source_text import review_warnings, source_lines, source_text
 
 HIDDEN = b"# a remark \\u000aVALUE = 2\n"
 DECLARATION = b"# coding: raw_unicode_escape"

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.scoring._mean_check import check_mean
+from bflnode.fl.scoring.mean_check import check_mean
 
 DRAWS = 1000
 

@@ -5,7 +5,7 @@ import pytest
 from scipy.stats import ttest_rel
 from sklearn.metrics import brier_score_loss
 
-from bflnode.fl.scoring.model_choice import Errors, choose_between, is_uninformative
+from bflnode.fl.scoring.served_model_choice import Errors, choose_between, is_uninformative
 from bflnode.fl.scoring.verdict import Measured
 
 LABELS = (np.arange(100) < 10).astype(int)

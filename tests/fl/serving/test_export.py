@@ -9,7 +9,7 @@ import pytest
 import torch
 
 from bflnode.fl.models.architectures import architecture
-from bflnode.fl.serving.export import FromImages, FromRows, program_file
+from bflnode.fl.serving.export.graphs import FromImages, FromRows, program_file
 from bflnode.fl.tables.encoding import encoded_inputs
 from bflnode.fl.tables.schemas.schema import Schema
 from tests.fl.tables.tables import table_of

@@ -19,7 +19,7 @@ from bflnode.fl.data.samples import Shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.serving.blocks import in_blocks
-from bflnode.fl.tables.checks._omitted_cells import NOTE
+from bflnode.fl.tables.checks.omitted_cells import NOTE
 from bflnode.fl.tables.loading import MisfitError, TableOptions, load_table
 from bflnode.fl.tables.schemas.columns import DATE, CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema

@@ -16,17 +16,17 @@ from torchvision.datasets.folder import pil_loader
 from torchvision.transforms import v2
 
 import bflnode
-from bflnode.fl.data._dataset_inputs import array_record
-from bflnode.fl.data._image_transform import replay
 from bflnode.fl.data._input_record import ImageTransform, InputRecord, InputRecordError
+from bflnode.fl.data.dataset_inputs import array_record
+from bflnode.fl.data.image_transform import replay
 from bflnode.fl.data.manifest import NO_PREPROCESSING, ManifestError, TaskManifest
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.serving._command_inputs import CommandInputs
-from bflnode.fl.serving._export_about import input_statement
-from bflnode.fl.serving._export_images import image_program
-from bflnode.fl.serving._export_own import own_file
-from bflnode.fl.serving._graph_inputs import FromRawImages
-from bflnode.fl.serving._model_base import consumer_of
+from bflnode.fl.serving.command_inputs import CommandInputs
+from bflnode.fl.serving.export.about import input_statement
+from bflnode.fl.serving.export.graph_inputs import FromRawImages
+from bflnode.fl.serving.export.images import image_program
+from bflnode.fl.serving.export.own_model import own_file
+from bflnode.fl.serving.model_base import consumer_of
 from bflnode.models import SklearnEstimator
 from tests.fl.serving.test_loaded_model import model_file
 from tests.fl.serving.test_torch_modes import loop_model
@@ -133,7 +133,7 @@ def test_a_record_with_unlisted_or_unbounded_parts_is_refused(fields):
 
 
 def test_every_raw_form_passes_through_the_transform(load, files, tmp_path, caplog, monkeypatch):
-    monkeypatch.setattr("bflnode.fl.serving._raw_images.MAX_BLOCK_IMAGES", 2)
+    monkeypatch.setattr("bflnode.fl.serving.raw_images.MAX_BLOCK_IMAGES", 2)
     model, first = load(RECORD), PIXELS.transpose(0, 3, 1, 2)
     with zipfile.ZipFile(tmp_path / "all.zip", "w") as archive:
         for file in files[1:] + files[:1]:

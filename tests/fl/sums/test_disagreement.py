@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.sums._disagreement import gradient_agreements
+from bflnode.fl.sums.disagreement import gradient_agreements
 
 GRADIENTS = np.array([[30.0, 40.0], [60.0, 80.0], [30.0, 40.0], [-6.0, -8.0]])
 VARIANCES, COUNTS = np.array([1.0, 4.0, 1.0, 4.0]), np.array([100.0, 200.0, 100.0, 100.0])

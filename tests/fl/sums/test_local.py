@@ -5,8 +5,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.fl.sums.local import fine_tuned, local_only
-from bflnode.fl.sums.local_fit import Problem, fit
+from bflnode.fl.sums.newton.local import fine_tuned, local_only
+from bflnode.fl.sums.newton.local_fit import Problem, fit
 from bflnode.fl.sums.scoring import evaluate_linear
 from tests.fl.sums.linear_data import sample, true_model
 

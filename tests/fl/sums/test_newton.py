@@ -15,10 +15,10 @@ from hypothesis import strategies as st
 from benchmarks.tabular_network import engine_of, run_task, task_of
 from bflnode.fl.data.samples import DatasetError, Shard, concatenated
 from bflnode.fl.sums.engine import RoundStart, UnsupportedTaskError
-from bflnode.fl.sums.newton import newton_engine
-from bflnode.fl.sums.newton_budget import budget_share
-from bflnode.fl.sums.newton_state import Scales
-from bflnode.fl.sums.newton_step import initial_state
+from bflnode.fl.sums.newton.budget import budget_share
+from bflnode.fl.sums.newton.engine import newton_engine
+from bflnode.fl.sums.newton.state import Scales
+from bflnode.fl.sums.newton.step import initial_state
 from bflnode.fl.sums.ring import LIMIT, SpoiltSumError, Total
 from bflnode.fl.sums.scoring import evaluate_linear, linear_outputs
 from bflnode.fl.sums.task import NEWTON, SumTask

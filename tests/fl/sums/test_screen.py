@@ -9,9 +9,9 @@ from bflnode.consensus.chain.screen_records import MAX_NORM, SUM_SCALE, SumMeasu
 from bflnode.consensus.rounds.screening.sum_bounds import vector_verdict
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.dp.accounting import task_cost
-from bflnode.fl.sums import _screen
+from bflnode.fl.engines import engine_for
+from bflnode.fl.sums import screening
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import LIMIT, SpoiltSumError, Total, total
 from bflnode.fl.sums.task import NEWTON, SumTask
@@ -53,12 +53,12 @@ def rounds(engine, data, count, epsilon=2.0, variance_multiple=1):
 
 
 def verdict(engine, start, vector, count=ROWS, epsilon=2.0):
-    return vector_verdict(SumMeasurement(*_screen.measure(engine, start, vector)), [count], round(1000 * epsilon))
+    return vector_verdict(SumMeasurement(*screening.measure(engine, start, vector)), [count], round(1000 * epsilon))
 
 
 def test_the_measurement_has_the_chains_fields_and_units():
-    assert _screen.Measurement._fields == tuple(field.name for field in fields(SumMeasurement))
-    assert (_screen.SCALE, _screen.MAX_MEASUREMENT) == (SUM_SCALE, MAX_NORM)
+    assert screening.Measurement._fields == tuple(field.name for field in fields(SumMeasurement))
+    assert (screening.SCALE, screening.MAX_MEASUREMENT) == (SUM_SCALE, MAX_NORM)
 
 
 def test_a_hand_worked_measurement():
@@ -67,7 +67,7 @@ def test_a_hand_worked_measurement():
     values[:2] = 30, -40
     start = RoundStart(2, {}, np.zeros(heads.DIMENSION).tobytes())
 
-    assert _screen.measure(heads.ENGINE, start, Total(values, 1, 4.0)) == (50_000, 2_000, 0, 144, 1_112)
+    assert screening.measure(heads.ENGINE, start, Total(values, 1, 4.0)) == (50_000, 2_000, 0, 144, 1_112)
 
 
 @pytest.mark.parametrize("kind", KINDS)

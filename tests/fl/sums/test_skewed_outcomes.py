@@ -9,7 +9,7 @@ from benchmarks.scorecard.grid.sum_sites import Consortium
 from benchmarks.scorecard.grid.sum_task import Memo, Setup, SumRun, honest_sites
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.scoring.site_scores import Assessment
-from bflnode.fl.sums._table_outputs import OUTPUTS
+from bflnode.fl.sums.table_outputs import OUTPUTS
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from tests.fl.sums.gam.tables import sample, schema_of
 

@@ -13,10 +13,10 @@ from bflnode.fl.formulas.additive import linear_form, with_basis
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.dimensions import SPLINE_KNOTS
 from bflnode.fl.scoring.decision_rule import prediction_of
-from bflnode.fl.serving.export import FromRows, program_file
+from bflnode.fl.serving.export.graphs import FromRows, program_file
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.local import fine_tuned
+from bflnode.fl.sums.newton.local import fine_tuned
 from bflnode.fl.sums.scoring import evaluate_linear, linear_outputs
 from bflnode.fl.tables.encoding import fill_inputs
 from bflnode.fl.tables.schemas.schema import Schema

@@ -5,7 +5,7 @@ import json
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.fl.support._json_text import list_chunks
+from bflnode.fl.support.json_text import list_chunks
 
 TEXTS = st.text('a%s"\\\n, é\u2028', max_size=3)
 VALUES = st.recursive(

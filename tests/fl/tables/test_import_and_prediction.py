@@ -8,8 +8,8 @@ import pytest
 from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.tables.loading import TableOptions, load_table, read_rows
 from bflnode.fl.tables.readers.in_memory import memory_table
-from bflnode.fl.tables.schemas._stored_mapping import with_lines
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.stored_mapping import with_lines
 from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from tests.fl.tables.tables import csv_of

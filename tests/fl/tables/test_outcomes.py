@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples, serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import SampleLimits, parse_samples, serialize_samples
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, load_shard, save_shard
 from bflnode.fl.data.splitting import all_records, split_by_key
 from bflnode.fl.loaders.datasets import load

@@ -8,13 +8,13 @@ import tomllib
 import pytest
 
 from bflnode.fl.data.splitting import all_records
-from bflnode.fl.dp.row_matching import identifier_hashes, without_rows
+from bflnode.fl.linkage.row_matching import identifier_hashes, without_rows
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.checks.mapped_cells import untraced_entries, without_counts
 from bflnode.fl.tables.loading import MisfitError, TableOptions, load_rows
-from bflnode.fl.tables.schemas._stored_mapping import editable_lines
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.stored_mapping import editable_lines
 from bflnode.fl.tables.shared_mapping import SiteMapping, shared_mapping
 from tests.fl.tables.tables import csv_of
 

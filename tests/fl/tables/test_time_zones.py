@@ -9,8 +9,8 @@ from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.loading import TableOptions, load_table, read_rows
 from bflnode.fl.tables.readers.in_memory import memory_table
-from bflnode.fl.tables.schemas._stored_mapping import StoredMapping
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.stored_mapping import StoredMapping
 from bflnode.fl.tables.shared_mapping import shared_mapping
 
 pd = pytest.importorskip("pandas")

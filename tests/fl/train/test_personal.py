@@ -14,12 +14,12 @@ from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.networks import get_tensors, load_classifier
 from bflnode.fl.tensors.weights import parse, serialize
-from bflnode.fl.train import personal
+from bflnode.fl.train import personalisation
 from bflnode.fl.train.augmentation import shift_images, uses_shifts
 from bflnode.fl.train.clipping import LARGEST_RECEIVED
 from bflnode.fl.train.fitting import Fit, SmoothedCrossEntropy, TrainingConfig, TrainingError, fit, fit_all
 from bflnode.fl.train.local import measure
-from bflnode.fl.train.personal import MovingAverage, personalise
+from bflnode.fl.train.personalisation import MovingAverage, personalise
 from bflnode.fl.train.prior import with_prior
 
 CONFIG = TrainingConfig(epochs=2, batch_size=16, optimiser="sgd", learning_rate=0.1, device="cpu")
@@ -139,7 +139,7 @@ def test_a_shifted_site_refits_the_rows_of_its_classes_but_not_the_average():
 
 
 def test_a_large_site_embeds_a_bounded_subsample_and_does_not_refit_on_a_small_one(monkeypatch):
-    monkeypatch.setattr(personal, "MAX_VALUES", 33 * 100)
+    monkeypatch.setattr(personalisation, "MAX_VALUES", 33 * 100)
     data = logistic_site()
     model, batches = loaded(LINEAR, head(-1), data), []
     model.classifier.representation.register_forward_hook(lambda _, __, output: batches.append(len(output)))
@@ -151,7 +151,7 @@ def test_a_large_site_embeds_a_bounded_subsample_and_does_not_refit_on_a_small_o
 def test_the_refit_is_scikit_learns_penalised_logistic_regression(shape):
     inputs, labels = np.random.default_rng(0).normal(size=shape) / shape[1] ** 0.5, np.arange(shape[0]) % 3
     expected = LogisticRegression(C=10, fit_intercept=False, tol=1e-8).fit(inputs, labels).coef_
-    found = personal._fitted_change(inputs, np.zeros((len(labels), 3)), np.eye(3)[labels])
+    found = personalisation._fitted_change(inputs, np.zeros((len(labels), 3)), np.eye(3)[labels])
     np.testing.assert_allclose(found.T, expected, atol=5e-3)
 
 

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.usefixtures("offline_hub")
 
 CLASSES, NAMES = ["red", "green", "blue"], ["blue", "red"]
 LABELS = [-1, 0, 1, -1, 0, 1, 0, 1]
-TRIAL, COUNTS = "bflnode.fl.train.own_trial:try_training", "bflnode.fl.train.own_site:count_classes"
+TRIAL, COUNTS = "bflnode.fl.train.own_check:try_training", "bflnode.fl.train.own_site:count_classes"
 
 
 class Network(nn.Module):

@@ -20,10 +20,10 @@ from bflnode.fl.data._input_record import ARRAYS, PREPARED, TRANSFORM, ImageTran
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.models.model_file import IMAGES, ModelDescription, digest_without_status, read_model
-from bflnode.fl.recipes._carried_code import MAX_CODE_BYTES
-from bflnode.fl.recipes._local_tensor_file import packed_tensors
+from bflnode.fl.recipes.carried_code import MAX_CODE_BYTES
 from bflnode.fl.recipes.folder import recipe_digest
-from bflnode.fl.tables.checks._omitted_cells import NOTE
+from bflnode.fl.recipes.local_tensor_file import packed_tensors
+from bflnode.fl.tables.checks.omitted_cells import NOTE
 from bflnode.fl.tensors.weights import DType, TensorSpec, serialize
 from bflnode.node.data._site_additions import file_record
 from bflnode.node.data._site_inputs import SiteInputs

@@ -15,7 +15,7 @@ from bflnode.consensus.chain.transaction import TaskAccept
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.duties import AcceptTask
 from bflnode.consensus.state.tables import all_tasks
-from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.models.architectures import architecture
 from bflnode.node.duties import acceptance as limits
 from bflnode.node.duties.acceptance import missing_files

@@ -9,9 +9,9 @@ from bflnode.consensus.chain.task import Exclusion, TaskStatus
 from bflnode.consensus.chain.transaction import SumAggregate, SumOutcome
 from bflnode.consensus.state.tables import all_tasks, stake_of
 from bflnode.consensus.state.task_tables import VALUATIONS
+from bflnode.fl.engines import engine_for
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.ring import total
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.audit.reexecution import AggregationAudit, FaultError

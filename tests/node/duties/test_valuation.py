@@ -17,7 +17,7 @@ from bflnode.consensus.economy.shapley import TOLERANCE, approximate_shapley_val
 from bflnode.consensus.economy.shapley_phases import players
 from bflnode.consensus.rounds.duties import JudgeLosses, Train, ValueModels
 from bflnode.consensus.state.tables import all_tasks
-from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.data.samples import as_float, load_shard
 from bflnode.node.clock import now_ms
 from bflnode.node.duties.errors import CannotFulfilError

@@ -5,8 +5,8 @@ from itertools import islice
 import pytest
 
 from bflnode.consensus.state.task_tables import CLUSTER_HISTORIES
-from bflnode.fl.aggregate import prototypes
-from bflnode.fl.aggregate.prototypes import choose_probe
+from bflnode.fl.aggregate import paa_prototypes
+from bflnode.fl.aggregate.paa_prototypes import choose_probe
 from bflnode.fl.simulation.population import make_population
 from bflnode.node.experiments import classifier_run
 from bflnode.node.experiments.classifier_run import Run
@@ -60,7 +60,7 @@ def test_clients_that_are_not_sampled_stay_in_the_history_of_a_ledger(folder):
 
 @pytest.mark.slow
 def test_returning_clients_get_the_same_models_with_and_without_the_ledger(folder, monkeypatch):
-    for module in (classifier_run, prototypes):  # a ledger would draw other probes
+    for module in (classifier_run, paa_prototypes):  # a ledger would draw other probes
         monkeypatch.setattr(module, "choose_probe", lambda _, labels, psi: choose_probe(bytes(32), labels, psi))
     text = FILE.replace("clients = 6\nrounds = 4", "clients = 9\nsample = 3\nrounds = 7") + SHIFT
     text += 'training = { epochs = 1 }\n[[methods]]\nname = "paa"\nclusters = 2\nsimilarity = "updates"\n'

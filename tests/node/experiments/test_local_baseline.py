@@ -14,7 +14,7 @@ from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.terms import SECOND_TRAINING_VERSION, terms_in_force
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes, save_shard
-from bflnode.fl.methods.controls import LocalOnly
+from bflnode.fl.methods.baselines import LocalOnly
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.recipes.learner import RecipeConfig, describe, trial

@@ -12,8 +12,8 @@ import numpy as np
 import pytest
 import tomli_w
 
-from bflnode.fl.methods._mechanism import decide
-from bflnode.fl.simulation._rule_file import load_rule_file
+from bflnode.fl.methods.mechanism import decide
+from bflnode.fl.simulation.rule_file import load_rule_file
 from bflnode.methods import AttackInput, ClientUpdate, MethodError
 from bflnode.node.experiments.chain import VirtualChain
 from bflnode.node.experiments.file import read_experiment

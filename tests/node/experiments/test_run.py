@@ -15,7 +15,7 @@ import torch
 
 from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.codec.types import BlobId
-from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.data.samples import save_shard
 from bflnode.fl.methods import registry
 from bflnode.fl.methods.method import ClientContext, FedAvg, Update

@@ -13,7 +13,7 @@ from xml.etree import ElementTree
 import numpy as np
 import pytest
 
-from bflnode.fl.sums.analyses.regressions.inference import estimate, spline_curve
+from bflnode.fl.analyses.regressions.inference import estimate, spline_curve
 from bflnode.node.commands.training.analysis_output import FileRequest
 from bflnode.node.reports.analysis_export import by_stem
 from bflnode.node.reports.analysis_files import result_files, write_files

@@ -11,7 +11,7 @@ from starlette.applications import Starlette
 from starlette.routing import Route
 from starlette.testclient import TestClient
 
-from bflnode.fl.sums.analyses.results import Findings
+from bflnode.fl.analyses.results import Findings
 from bflnode.node.api.learning_types import CalibrationBin
 from bflnode.node.api.methods import NodeApi
 from bflnode.node.pages import _curves, shown, site

@@ -9,13 +9,13 @@ from bflnode.consensus.chain.sum_terms import LATEST_VERSION, Method, SumTerms
 from bflnode.consensus.chain.task import Participant, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.analyses import analysis_engine
+from bflnode.fl.analyses.report import findings
+from bflnode.fl.analyses.staged.site_rules import SiteRules
 from bflnode.fl.data.samples import load_shard
+from bflnode.fl.formulas.plans.building import build_plan
 from bflnode.fl.loaders.options import split_off_tests
-from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.analyses.report import findings
-from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.plans.building import build_plan
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.loading import TableOptions, read_site

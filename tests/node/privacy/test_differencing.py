@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.sum_terms import Method
-from bflnode.fl.sums.analyses.differencing import overlaps
-from bflnode.fl.sums.plans.building import build_plan
+from bflnode.fl.analyses.differencing import overlaps
+from bflnode.fl.formulas.plans.building import build_plan
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.privacy.context import GateContext

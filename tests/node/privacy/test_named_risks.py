@@ -6,11 +6,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.fl.sums.analyses.differencing import overlaps
-from bflnode.fl.sums.analyses.staged.members import Stage
-from bflnode.fl.sums.analyses.staged.state import TaskState
+from bflnode.fl.analyses.differencing import overlaps
+from bflnode.fl.analyses.staged.members import Stage
+from bflnode.fl.analyses.staged.state import TaskState
+from bflnode.fl.engines import engine_for
 from bflnode.fl.sums.engine import UnsupportedTaskError
-from bflnode.fl.sums.methods import engine_for
 from bflnode.node.privacy.disclosure.risks import RISKS, RiskError
 from bflnode.node.privacy.owner.enrolment import Consent, candidates
 from bflnode.node.privacy.owner.query import task_query

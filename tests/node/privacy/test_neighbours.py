@@ -9,21 +9,21 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from bflnode.fl.analyses.private.engine import State
+from bflnode.fl.analyses.private.predictions import held_out_predictions
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.dp.accounting import CLIP, noisy_count
-from bflnode.fl.dp.row_matching import without_rows
+from bflnode.fl.engines import engine_for
+from bflnode.fl.formulas.plans.building import build_plan
+from bflnode.fl.linkage.row_matching import without_rows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.forest import BLOCK_ROWS
 from bflnode.fl.scoring.site_metric import metric_bound
-from bflnode.fl.sums._gam.budget import MIN_ROUNDS
+from bflnode.fl.sums.class_means.engine import MAX_STATE_VALUE, ClassMeansEngine
 from bflnode.fl.sums.engine import RoundStart, UnsupportedTaskError
-from bflnode.fl.sums.heads.engine import MAX_STATE_VALUE, ClassMeansEngine
-from bflnode.fl.sums.methods import engine_for
-from bflnode.fl.sums.newton_state import MAX_MAGNITUDE
-from bflnode.fl.sums.newton_step import initial_state
-from bflnode.fl.sums.plans.building import build_plan
-from bflnode.fl.sums.private.engine import State
-from bflnode.fl.sums.private.predictions import held_out_predictions
+from bflnode.fl.sums.gam.budget import MIN_ROUNDS
+from bflnode.fl.sums.newton.state import MAX_MAGNITUDE
+from bflnode.fl.sums.newton.step import initial_state
 from bflnode.fl.sums.ring import Total
 from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic
 from bflnode.fl.sums.task import SumTask

@@ -11,8 +11,8 @@ from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import all_records
+from bflnode.fl.engines import engine_for
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.tables.views.roles import Roles, with_roles
 from bflnode.node.privacy.context import GateContext

@@ -14,7 +14,7 @@ from bflnode.consensus.chain.transaction import ProbeOpening
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds.clustering.cluster_count import cluster_history
 from bflnode.consensus.rounds.clustering.spectral import matrix_from_triangle, triangle_from_matrix
-from bflnode.fl.aggregate.prototypes import choose_probe, serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import choose_probe, serialize_samples
 from bflnode.node.api._cluster_evidence import Matrix, matrices, separation
 from bflnode.node.commands.console.members import Labels
 from bflnode.node.commands.ledger._cluster_text import matrix_lines

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.sums.analyses.regressions.inference import spline_curve
+from bflnode.fl.analyses.regressions.inference import spline_curve
 from bflnode.node.reports.analysis_files import result_files
 from tests.fl.sums.analyses.imputed import ImputedStudy
 from tests.fl.sums.analyses.untidy_study import TABLE_ONE

@@ -8,11 +8,11 @@ from xml.etree import ElementTree
 import numpy as np
 import pytest
 
-from bflnode.fl.models._gam import CELLS, MIDDLES, Gam, Pair, cells, gam_outputs
-from bflnode.fl.serving._gam_terms import EMPTY_CELL, model_curves, ranked_terms
-from bflnode.fl.sums._gam import first_step
-from bflnode.fl.sums._gam.first_step import _shares
-from bflnode.fl.tables._gam_columns import gam_columns
+from bflnode.fl.models.gam import CELLS, MIDDLES, Gam, Pair, cells, gam_outputs
+from bflnode.fl.serving.gam_terms import EMPTY_CELL, model_curves, ranked_terms
+from bflnode.fl.sums.gam import first_step
+from bflnode.fl.sums.gam.first_step import _shares
+from bflnode.fl.tables.gam_columns import gam_columns
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.reports._gam_figures import Figures

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.fl.sums.analyses.notes import NOTE_KINDS
+from bflnode.fl.analyses.notes import NOTE_KINDS
 from bflnode.node.commands.console.analysis_text import show_analysis
 from bflnode.node.pages.site import Pages
 from bflnode.node.reports.analysis_files import result_files

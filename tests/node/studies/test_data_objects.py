@@ -17,8 +17,8 @@ from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import WARNING_PREFIX
 from bflnode.fl.recipes.runner.native import NativeSite
 from bflnode.fl.tables.loading import TableOptions
+from bflnode.fl.train.loop_check import try_round
 from bflnode.fl.train.loop_data import stored_split
-from bflnode.fl.train.loop_trial import try_round
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.context import GateContext

@@ -9,7 +9,7 @@ import torch
 import trio
 from torch import nn
 
-from bflnode.fl.recipes import calls, trial_steps
+from bflnode.fl.recipes import calls, check_steps
 from bflnode.node.api.errors import UnreachableError
 from bflnode.node.config.settings import change_settings
 from bflnode.node.daemon import _started, _write_address_file
@@ -162,8 +162,8 @@ def test_unusable_arguments_are_refused_with_their_remedy(node):
 def test_all_trials_of_a_model_share_a_process_unless_one_may_use_a_gpu(
     node, monkeypatch, has_own_loop, gpus, processes
 ):
-    monkeypatch.setattr(trial_steps, "gpu_devices", list)
-    monkeypatch.setattr(trial_steps, "visible_gpus", lambda: gpus)
+    monkeypatch.setattr(check_steps, "gpu_devices", list)
+    monkeypatch.setattr(check_steps, "visible_gpus", lambda: gpus)
     read("data", "add", "rows", "rows.npz")
     monkeypatch.setattr("bflnode.node.wait_notices.NOTICE_S", 0.01)
     log, said, earlier = Path("builds").absolute(), [], set(calls._processes)

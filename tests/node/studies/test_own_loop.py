@@ -20,8 +20,8 @@ from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.recipes.runner.native import NativeRecipe, NativeSite
 from bflnode.fl.tensors.weights import table_of
+from bflnode.fl.train.loop_check import try_round
 from bflnode.fl.train.loop_data import stored_split, validation_file, validation_split
-from bflnode.fl.train.loop_trial import try_round
 from bflnode.node.studies.own_code import own_code
 from bflnode.node.studies.own_loop import require_usable
 from bflnode.node.studies.recipe_values import RecordsError

@@ -18,7 +18,7 @@ from bflnode.fl.models import inference
 from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.module import ModuleRecipe
 from bflnode.fl.support.seeding import seeded
-from bflnode.fl.train.own_trial import batch_loss
+from bflnode.fl.train.own_check import batch_loss
 from bflnode.node.studies.own_code import own_code
 from bflnode.node.studies.recipe_check import TOLERANCE
 from tests.node.studies.test_recipe_source import notebook
@@ -160,7 +160,7 @@ def test_a_random_network_passes_the_comparison_and_the_trial(tmp_path, capsys, 
 
     def call(function, tensors, module=None):
         request = {"action": "describe", "data": data, "module": module, "arguments": {}}
-        request["function"] = function and f"bflnode.fl.train.own_trial:{function}"
+        request["function"] = function and f"bflnode.fl.train.own_check:{function}"
         return recipe.answer(request, dict(tensors), Config(1, 1, 8, 0.01, 0, "cpu", tmp_path, {}))[0]
 
     assert math.isclose(call("site_batch_loss", tensors)["loss"], expected, rel_tol=TOLERANCE)

@@ -8,7 +8,7 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.sum_terms import LATEST_VERSION
 from bflnode.consensus.chain.terms import unsupported_term
 from bflnode.consensus.codec.blob import manifest_of
-from bflnode.fl.sums.methods import stages_of, update_bytes
+from bflnode.fl.engines import stages_of, update_bytes
 from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings

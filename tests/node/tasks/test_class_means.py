@@ -19,7 +19,7 @@ from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.fl.data.samples import load_shard, save_shard
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.scoring.evaluation import log_probabilities
-from bflnode.fl.sums.heads.blend import blended
+from bflnode.fl.sums.class_means.blend import blended
 from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.duties.context import DutyContext

@@ -15,12 +15,12 @@ from bflnode.consensus.chain.optimiser_terms import Optimiser
 from bflnode.consensus.chain.specification import AggregationFunctionId, ProbeMode, Similarity, StrategyId, Weighting
 from bflnode.consensus.chain.terms import Compression, Election, ImageShifts, LocalTraining, Pay, Screen
 from bflnode.consensus.codec.keys import account_text
-from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.data.manifest import Preprocessing, TaskManifest
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
+from bflnode.fl.formulas.plans.keys import PLAN_KEYS
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.simulation.population import make_population
-from bflnode.fl.sums.plans.keys import PLAN_KEYS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration

@@ -5,9 +5,9 @@ import pytest
 
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.fl.data.samples import load_shard
+from bflnode.fl.engines import engine_for
 from bflnode.fl.models.model_file import ModelDescription
-from bflnode.fl.sums._gam.budget import MAX_ROUNDS, MIN_ROUNDS
-from bflnode.fl.sums.methods import engine_for
+from bflnode.fl.sums.gam.budget import MAX_ROUNDS, MIN_ROUNDS
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.model_files import content_id, with_description
 from bflnode.node.experiments.task import expand_task

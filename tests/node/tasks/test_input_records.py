@@ -13,8 +13,7 @@ from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.fl.data._input_record import ImageTransform, InputRecord
-from bflnode.fl.data._manifest_inputs import without_record
-from bflnode.fl.data.manifest import Preprocessing, TaskManifest
+from bflnode.fl.data.manifest import Preprocessing, TaskManifest, without_record
 from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.models.architectures import UnknownArchitecture

@@ -10,7 +10,7 @@ import pytest
 import tomli_w
 
 from bflnode.consensus.chain.specification import Similarity, StrategyId, Weighting
-from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+from bflnode.fl.aggregate.paa_prototypes import SampleLimits, parse_samples
 from bflnode.fl.encoders import fetching
 from bflnode.fl.encoders.checkpoint import read_checkpoint
 from bflnode.fl.models.model_file import ModelDescription, described_header, header_size

@@ -16,7 +16,7 @@ from bflnode.consensus.chain.terms import Election, Pay, seal_of, terms_faults
 from bflnode.consensus.chain.transaction import MAX_TRANSACTION_BYTES, TaskPublish
 from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.consensus.codec.types import TOKEN, BlobId
-from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+from bflnode.fl.aggregate.paa_prototypes import SampleLimits, parse_samples
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.model_file import ModelDescription

@@ -8,7 +8,7 @@ import tomli_w
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.terms import Election
 from bflnode.fl.models.model_file import ModelDescription
-from bflnode.fl.sums.newton import DEFAULT_ROUNDS
+from bflnode.fl.sums.newton.engine import DEFAULT_ROUNDS
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.model_files import content_id, with_description

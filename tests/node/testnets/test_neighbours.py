@@ -9,13 +9,13 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+from bflnode.fl.aggregate.paa_prototypes import SampleLimits, parse_samples
 from bflnode.fl.data import partition
 from bflnode.fl.data.partition import Assignment
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.data.splitting import held_out
+from bflnode.fl.engines import engine_for
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.commands.operations._testnet_guests import host_warnings
 from bflnode.node.config.home import HomeError, read_seed

@@ -5,7 +5,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+from bflnode.fl.aggregate.paa_prototypes import SampleLimits, parse_samples
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import all_records
 from bflnode.fl.tables.schemas.schema import Schema

@@ -9,14 +9,15 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.transaction import SumOutcome
-from bflnode.fl.aggregate import blocks, coalitions, screen
-from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate import blocks, coalitions
+from bflnode.fl.aggregate import screening as screen
+from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS
 from bflnode.fl.aggregate.robust import RULES
 from bflnode.fl.aggregate.strategies import Aggregator, Contribution, outputs
+from bflnode.fl.engines import reducer_for
 from bflnode.fl.models.task_model import compressed_format, task_model
 from bflnode.fl.sums.engine import RoundStart, Statistic
-from bflnode.fl.sums.methods import reducer_for
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.site_vector import serialize_statistic
 from bflnode.fl.sums.task import SumTask

@@ -15,7 +15,7 @@ from bflnode.fl.recipes.learner import describe, stop_processes, trial
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.local import measured_round
-from bflnode.fl.train.personal import MovingAverage
+from bflnode.fl.train.personalisation import MovingAverage
 from bflnode.fl.train.settings import TrainingOptions
 from bflnode.fl.train.site_round import SiteRound
 from bflnode.node.workers.worker_jobs import run_job

@@ -11,7 +11,7 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.recipes.learner import trial
 from bflnode.fl.scoring.label_check import MIN_SAMPLES, LabelCheck
 from bflnode.fl.serving import baseline
-from bflnode.fl.sums.local import local_only
+from bflnode.fl.sums.newton.local import local_only
 from bflnode.fl.tensors.weights import serialize, table_of
 from bflnode.node.api.comparison_text import brief_verdict, verdict_text
 from bflnode.node.state.verdicts import final_verdict

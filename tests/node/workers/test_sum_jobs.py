@@ -5,9 +5,9 @@ import math
 import pytest
 
 from bflnode.consensus.economy.shapley import approximate_shapley_values, coalitions, is_complete, packed
-from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.newton import newton_engine
+from bflnode.fl.sums.newton.engine import newton_engine
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.task import NEWTON, SumTask
 from bflnode.fl.tensors.weights import serialize

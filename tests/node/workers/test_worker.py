@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 import trio
 
-from bflnode.fl.aggregate.prototypes import matrix_of_triangle, serialize_samples
+from bflnode.fl.aggregate.paa_prototypes import matrix_of_triangle, serialize_samples
 from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.loaders.datasets import load_digits
 from bflnode.fl.models.architectures import architecture

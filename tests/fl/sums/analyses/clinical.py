@@ -8,7 +8,7 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.fl.sums.plans.building import build_plan
+from bflnode.fl.formulas.plans.building import build_plan
 from tests.fl.sums.analyses.sites import Study, values_of
 
 FOLDER = Path(__file__).parents[3] / "data" / "clinical"

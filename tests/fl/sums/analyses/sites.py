@@ -5,15 +5,15 @@ from dataclasses import replace
 import numpy as np
 
 from bflnode.consensus.chain.sum_terms import LATEST_VERSION
+from bflnode.fl.analyses import analysis_engine
+from bflnode.fl.analyses.layout import unpack
+from bflnode.fl.analyses.report import findings
+from bflnode.fl.analyses.staged.site_rules import SiteRules
+from bflnode.fl.analyses.staged.state import TaskState
 from bflnode.fl.data.samples import LabelledData, Shard
-from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.analyses.layout import unpack
-from bflnode.fl.sums.analyses.report import findings
-from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
-from bflnode.fl.sums.analyses.staged.state import TaskState
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+from bflnode.fl.engines import stages_of
+from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.methods import stages_of
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass

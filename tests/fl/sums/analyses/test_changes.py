@@ -5,12 +5,12 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from bflnode.fl.analyses.state import State
 from bflnode.fl.data.samples import load_shard, save_shard
 from bflnode.fl.data.splitting import split_by_key
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import architecture
-from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema

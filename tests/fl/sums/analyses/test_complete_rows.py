@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
+from bflnode.fl.formulas.plans.building import build_plan
 from bflnode.fl.formulas.terms import PlanError
-from bflnode.fl.sums.plans.building import build_plan
 from tests.fl.sums.analyses.clinical import PlannedStudy
 from tests.fl.sums.untidy import untidy_table
 

@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 from scipy.stats import CensoredData, ecdf
 
-from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.analyses.footprint import conflicts, footprint
+from bflnode.fl.analyses import analysis_engine
+from bflnode.fl.analyses.footprint import conflicts, footprint
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.node.reports.analysis_plots import figures
 from tests.fl.sums.analyses.sites import Study

@@ -5,10 +5,10 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from bflnode.fl.analyses import analysis_engine
+from bflnode.fl.analyses.footprint import conflicts, footprint
+from bflnode.fl.analyses.state import State
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.analyses.footprint import conflicts, footprint
-from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.engine import RoundStart, UnsupportedTaskError
 from bflnode.fl.sums.ring import GRID, SpoiltSumError
 from tests.fl.sums.analyses.sites import Study, patients

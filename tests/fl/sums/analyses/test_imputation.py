@@ -7,12 +7,12 @@ from functools import cache
 import numpy as np
 import pytest
 
+from bflnode.fl.analyses import analysis_engine
+from bflnode.fl.analyses.imputation.draws import IncompleteTable, Parameters, RandomStream, drawn_parameters
+from bflnode.fl.analyses.regressions.inference import barnard_rubin, contrast, wald_test
+from bflnode.fl.analyses.staged.site_rules import SiteRules
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.formulas.terms import PlanError
-from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.analyses.imputation.draws import IncompleteTable, Parameters, RandomStream, drawn_parameters
-from bflnode.fl.sums.analyses.regressions.inference import barnard_rubin, contrast, wald_test
-from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.node.reports.analysis_tables import result_tables, summary
 from tests.fl.sums.analyses.clinical import read

@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.fl.sums.analyses.state import State
+from bflnode.fl.analyses.state import State
 from tests.fl.sums.analyses.sites import Study, patients, values_of
 
 COLUMNS, DIED, SITE, DAYS = patients()
@@ -63,7 +63,7 @@ def test_a_two_by_two_table_gives_the_hand_worked_odds_ratio():
 @pytest.mark.parametrize("days", [DAYS, DAYS + ROW / 1000, np.where(DIED, np.minimum(DAYS, 20), DAYS % 20)])
 def test_cox_regression_maximises_efrons_likelihood_computed_event_by_event(days, monkeypatch):
     for module in ("rows", "likelihoods"):
-        monkeypatch.setattr(f"bflnode.fl.sums.analyses.{module}.BLOCK_ROWS", 16)
+        monkeypatch.setattr(f"bflnode.fl.analyses.{module}.BLOCK_ROWS", 16)
     found = Study(COLUMNS, DIED, SITE, days).run("cox")
     scores = DESIGN @ values_of(found, "coef")
     value, gradient, information = scores[DIED].sum(), DESIGN[DIED].sum(axis=0), np.zeros((4, 4))

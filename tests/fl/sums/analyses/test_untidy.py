@@ -6,7 +6,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
+from bflnode.fl.analyses.staged.site_rules import SiteRules
 from bflnode.node.reports.analysis_tables import result_tables
 from tests.fl.sums.analyses import untidy_study as untidy
 from tests.fl.sums.analyses.imputed import ImputedStudy

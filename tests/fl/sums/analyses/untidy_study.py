@@ -4,7 +4,7 @@ from unittest.mock import patch
 
 import numpy as np
 
-from bflnode.fl.sums.analyses.imputation import regression
+from bflnode.fl.analyses.imputation import regression
 from tests.fl.sums.analyses.clinical import FOLDER
 from tests.fl.sums.analyses.imputed import ImputedStudy
 from tests.fl.sums.analyses.sites import Study

@@ -6,10 +6,10 @@ import numpy as np
 
 from benchmarks.tabular_network import EPSILON, run_rounds
 from bflnode.fl.data.samples import LabelledData, Shard
-from bflnode.fl.models._gam import gam_outputs
+from bflnode.fl.engines import engine_for
+from bflnode.fl.models.gam import gam_outputs
 from bflnode.fl.scoring.evaluation import evaluate_outputs
-from bflnode.fl.sums._gam.budget import DEFAULT_ROUNDS
-from bflnode.fl.sums.methods import engine_for
+from bflnode.fl.sums.gam.budget import DEFAULT_ROUNDS
 from bflnode.fl.sums.task import MEAN_KEEPING_VERSION, SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from tests.fl.sums import linear_data

@@ -12,16 +12,16 @@ from benchmarks.tabular_network import EPSILON, played_rounds, run_task
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.economy.shapley import approximate_shapley_values, coalitions, is_complete, packed
 from bflnode.fl.data.samples import LabelledData, Shard, concatenated
-from bflnode.fl.models._gam import Gam, gam_outputs
+from bflnode.fl.engines import engine_for
 from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.gam import Gam, gam_outputs
 from bflnode.fl.scoring.evaluation import evaluate_outputs
 from bflnode.fl.sums import ring
-from bflnode.fl.sums._gam.budget import MAX_ROUNDS, MIN_ROUNDS, budget_share, size_error
-from bflnode.fl.sums._gam.design import SCALARS
-from bflnode.fl.sums._gam.state import MAX_HISTORY, State
 from bflnode.fl.sums.contribution import newton_coalitions, validation_loss
 from bflnode.fl.sums.engine import RoundResult, RoundStart, UnsupportedTaskError
-from bflnode.fl.sums.methods import engine_for
+from bflnode.fl.sums.gam.budget import MAX_ROUNDS, MIN_ROUNDS, budget_share, size_error
+from bflnode.fl.sums.gam.design import SCALARS
+from bflnode.fl.sums.gam.state import MAX_HISTORY, State
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import LIMIT, SpoiltSumError, Total
 from bflnode.fl.sums.scoring import evaluate_linear

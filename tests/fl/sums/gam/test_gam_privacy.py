@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from bflnode.fl.data.samples import DatasetError, Shard
-from bflnode.fl.sums._gam.state import Scales, State
 from bflnode.fl.sums.engine import RoundStart
+from bflnode.fl.sums.gam.state import Scales, State
 from bflnode.fl.sums.ring import SpoiltSumError, Total
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from tests.fl.sums.gam.tables import engine_of, fitted, sample, schema_of

@@ -10,9 +10,9 @@ from benchmarks.private_heads import run_task
 from bflnode.consensus.chain.sum_terms import CLASS_MEANS_ROUNDS
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, numbered_classes
 from bflnode.fl.scoring.evaluation import log_probabilities
+from bflnode.fl.sums.class_means import blend, budget, sums
+from bflnode.fl.sums.class_means.engine import ClassMeansEngine, self_influence
 from bflnode.fl.sums.engine import RoundResult, RoundStart
-from bflnode.fl.sums.heads import blend, budget, sums
-from bflnode.fl.sums.heads.engine import ClassMeansEngine, self_influence
 from bflnode.fl.sums.ring import SpoiltSumError, Total
 from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.tensors.weights import serialize

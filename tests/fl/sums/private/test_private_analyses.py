@@ -8,16 +8,16 @@ import numpy as np
 import pytest
 
 from benchmarks.private_analyses import description_figures, evaluation_figures, exact_metrics, private_task, simulate
+from bflnode.fl.analyses.private.engine import PrivateEngine, State
+from bflnode.fl.analyses.private.predictions import held_out_predictions
+from bflnode.fl.analyses.report import findings
 from bflnode.fl.data.samples import DatasetError, Shard, concatenated
 from bflnode.fl.data.splitting import all_records, split_mark
 from bflnode.fl.dp.accounting import DELTA, cost_at
+from bflnode.fl.formulas.plans.building import build_plan
 from bflnode.fl.models.task_model import task_model
-from bflnode.fl.sums.analyses.report import findings
 from bflnode.fl.sums.engine import RoundStart, UnsupportedTaskError
-from bflnode.fl.sums.newton_design import linear_model
-from bflnode.fl.sums.plans.building import build_plan
-from bflnode.fl.sums.private.engine import PrivateEngine, State
-from bflnode.fl.sums.private.predictions import held_out_predictions
+from bflnode.fl.sums.newton.design import linear_model
 from bflnode.fl.sums.ring import Total
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.fl.tables.schemas.schema import Schema

@@ -3,11 +3,11 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.analyses.comparisons.site_estimates import ESTIMATES
-from bflnode.fl.sums.analyses.layout import unpack
-from bflnode.fl.sums.analyses.staged.members import Stage
-from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
+from bflnode.fl.analyses import analysis_engine
+from bflnode.fl.analyses.comparisons.site_estimates import ESTIMATES
+from bflnode.fl.analyses.layout import unpack
+from bflnode.fl.analyses.staged.members import Stage
+from bflnode.fl.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.node.reports.analysis_tables import result_tables
 from bflnode.node.reports.study_tables import plan_tables

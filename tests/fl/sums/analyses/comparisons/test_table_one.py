@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from scipy.optimize import linprog
 
-from bflnode.fl.sums.analyses.comparisons.suppression import hidden_cells
-from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
+from bflnode.fl.analyses.comparisons.suppression import hidden_cells
+from bflnode.fl.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.node.reports.analysis_tables import result_tables
 from tests.fl.sums.analyses.clinical import FOLDER, SPLINE, PlannedStudy, read

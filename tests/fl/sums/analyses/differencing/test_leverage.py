@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.sums.analyses.differencing.leverage import (
+from bflnode.fl.analyses.differencing.leverage import (
     HISTORY_WIDTH,
     MAX_RANK,
     History,
@@ -93,7 +93,7 @@ def test_a_pooled_matrix_without_the_sites_rows_fails_the_rule():
     ],
 )
 def test_an_analysis_fails_alone_unless_the_tasks_sets_are_projected(monkeypatch, width, last, objected, reason):
-    monkeypatch.setattr("bflnode.fl.sums.analyses.differencing.overlaps.MAX_OWN_WIDTH", width)
+    monkeypatch.setattr("bflnode.fl.analyses.differencing.overlaps.MAX_OWN_WIDTH", width)
     study, subsets = PlannedStudy(COLON), (*(None, "age < 60") * 6, last)
 
     found = study.fit(*({"analysis": "describe", "columns": ["time"], "subset": one} for one in subsets))

@@ -7,13 +7,7 @@ import sys
 import pytest
 from scipy.stats import f_oneway
 
-from bflnode.fl.sums.analyses.regressions.inference import (
-    InferenceError,
-    contrast,
-    spline_curve,
-    wald_test,
-    with_reference,
-)
+from bflnode.fl.analyses.regressions.inference import InferenceError, contrast, spline_curve, wald_test, with_reference
 from bflnode.node.reports.analysis_tables import result_tables, summary, title
 from tests.fl.sums.analyses.clinical import COLON, REFERENCES, PlannedStudy, read, study_result
 from tests.fl.sums.analyses.sites import Study, patients
@@ -97,5 +91,5 @@ def test_the_printed_result_has_the_tests_and_names_the_method():
 
 
 def test_inference_needs_no_torch():
-    code = "import sys, bflnode.fl.sums.analyses.regressions.inference; sys.exit('torch' in sys.modules)"
+    code = "import sys, bflnode.fl.analyses.regressions.inference; sys.exit('torch' in sys.modules)"
     subprocess.run([sys.executable, "-P", "-c", code], check=True)

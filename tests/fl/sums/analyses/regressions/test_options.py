@@ -5,11 +5,11 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
+from bflnode.fl.analyses import analysis_engine
+from bflnode.fl.analyses.fitting import Fit, iterate
+from bflnode.fl.analyses.likelihoods import Likelihood
+from bflnode.fl.analyses.state import State
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.analyses.fitting import Fit, iterate
-from bflnode.fl.sums.analyses.likelihoods import Likelihood
-from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.tables.checks.changes import REPEATED
 from bflnode.node.operations.errors import OperationError
 from bflnode.node.operations.propensity import with_propensity_models

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
+from bflnode.fl.analyses.staged.site_rules import SiteRules
 from tests.fl.sums.analyses.clinical import PlannedStudy
 
 MODEL = {"analysis": "logistic", "formula": "ill == 1 ~ a + b"}
@@ -92,7 +92,7 @@ def test_a_site_with_fewer_persons_in_a_class_than_its_min_cell_sends_no_verdict
 def test_a_fit_that_converges_before_the_check_repeats_one_round(monkeypatch):
     sites = study(spoil=reverse)
     (usual,) = sites.fit(MODEL)
-    monkeypatch.setattr("bflnode.fl.sums.analyses.regressions._site_check.NEAR_ERRORS", 0.0)
+    monkeypatch.setattr("bflnode.fl.analyses.regressions.site_check.NEAR_ERRORS", 0.0)
     (late,) = sites.fit(MODEL)
 
     assert (late["coefficients"], late["rounds"]) == (usual["coefficients"], usual["rounds"] + 1)

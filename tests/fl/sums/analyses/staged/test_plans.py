@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.fl.sums.analyses import analysis_engine
+from bflnode.fl.analyses import analysis_engine
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.ring import GRID
 from tests.fl.sums.analyses.clinical import PlannedStudy

@@ -5,11 +5,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from bflnode.fl.analyses import analysis_engine
+from bflnode.fl.analyses.staged.cross_products import CrossProducts
+from bflnode.fl.analyses.staged.site_rules import SiteRules
+from bflnode.fl.analyses.staged.state import TaskState
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.analyses.staged.cross_products import CrossProducts
-from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
-from bflnode.fl.sums.analyses.staged.state import TaskState
 from bflnode.fl.sums.engine import RoundStart, UnsupportedTaskError
 from bflnode.fl.sums.ring import GRID, SpoiltSumError, encode
 from tests.fl.sums.analyses.sites import Study, patients

@@ -33,7 +33,7 @@ from bflnode.node.experiments.file import Experiment, ExperimentError, parse_exp
 from bflnode.node.experiments.results import Spread, last_rounds, read_rounds
 from bflnode.node.experiments.run import Progress, Workers, checked_methods, read_data, run_experiment
 from bflnode.node.experiments.store import ExperimentFolder, describe, make_folder, open_folder
-from bflnode.node.formatting import duration
+from bflnode.node.support.formatting import duration
 from bflnode.storage.errors import StorageError
 
 EXAMPLES = Path(__file__).resolve().parent.parent / "examples" / "experiments"

@@ -25,7 +25,7 @@ import tomli_w
 from scipy.stats import t as student
 from sklearn.datasets import load_digits
 
-from bflnode.node.commands.training.experiment import run
+from bflnode.node.cli.training.experiment import run
 
 FASHION = {"kind": "fashion-mnist", "samples": 4000, "test_samples": 4000}
 FASHION_ALL_TESTS = FASHION | {"test_samples": 10_000}

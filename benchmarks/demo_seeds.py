@@ -19,7 +19,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from bflnode.node.config.home import Home
-from bflnode.node.state.journal import Journal
+from bflnode.node.journal import Journal
 from bflnode.node.testnets.demo_summary import found_groups
 
 DEMO_OPTIONS = "--demo -v 6 --rule paa --faulty 1"

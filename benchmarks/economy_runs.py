@@ -42,8 +42,8 @@ from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.run import checked_methods, population_options
 from bflnode.node.experiments.store import make_folder
-from bflnode.node.workers.coalition_jobs import all_files, coalitions_job
-from bflnode.node.workers.worker_jobs import run_job
+from bflnode.node.workers.aggregation.coalitions import all_files, coalitions_job
+from bflnode.node.workers.handlers import run_job
 from tests.shapley import exact_values
 
 UNEQUAL, EQUAL = (100, 300, 310, 1000, 3000), (600,) * 5

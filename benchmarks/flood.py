@@ -34,7 +34,6 @@ from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId, ChainId
 from bflnode.consensus.tendermint.messages import ConsensusStatus, Step
-from bflnode.node.clock import now_ms
 from bflnode.node.config.home import read_genesis
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.messages import (
@@ -55,6 +54,7 @@ from bflnode.node.p2p.messages import (
 from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, TransportError, open_network
 from bflnode.node.p2p.transport.streams import framed
 from bflnode.node.queries.reader import client_at
+from bflnode.node.support.clock import now_ms
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
 from bflnode.node.testnets.homes import make_testnet, peer_address

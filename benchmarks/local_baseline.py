@@ -23,8 +23,8 @@ from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.simulation.population import PopulationOptions, default_architecture, load_data, make_population
 from bflnode.node.duties.local_baseline import baseline_job
 from bflnode.node.tasks.min_steps import MIN_STEPS
+from bflnode.node.workers.jobs import TrainJob
 from bflnode.node.workers.learners import learner_for
-from bflnode.node.workers.worker_protocol import TrainJob
 
 ROUNDS, SITES, SEEDS = 10, 8, (1, 2, 3)
 METHODS = ("the node's baseline", "that of edition 8", "a plain loop", "logistic regression")

@@ -36,8 +36,8 @@ from bflnode.consensus.ledger import execute, genesis_state
 from bflnode.consensus.state.tables import SETTLED
 from bflnode.consensus.state.workspace import BlockContext, EventKind
 from bflnode.node.config.home import Home
+from bflnode.node.journal import Journal
 from bflnode.node.queries.reader import client_at
-from bflnode.node.state.journal import Journal
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
 from bflnode.node.testnets.homes import make_testnet

@@ -47,15 +47,15 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, write_seed
-from bflnode.node.founding.network_file import NetworkFile, founding_task
+from bflnode.node.membership.founding.network_file import NetworkFile, founding_task
+from bflnode.node.owner.enrolment import register
 from bflnode.node.privacy.context import NO_TASK, GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner.enrolment import register
+from bflnode.node.privacy.ledger import Approval
 from bflnode.node.privacy.policy import Policy
-from bflnode.node.state.privacy_ledger import Approval
-from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import Noise, TrainJob
+from bflnode.node.workers.handlers import run_job
+from bflnode.node.workers.jobs import Noise, TrainJob
 
 PATIENTS = 60
 """In the smaller file."""

@@ -83,19 +83,19 @@ from bflnode.fl.tables.schemas.schema_text import schema_text
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, read_seed, write_seed
-from bflnode.node.founding.network_file import NetworkFile, founding_task
+from bflnode.node.membership.founding.network_file import NetworkFile, founding_task
+from bflnode.node.owner.enrolment import register
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.ledger import Approval
 from bflnode.node.privacy.outputs.masking import MaskingClient
 from bflnode.node.privacy.outputs.masks import masked, public_key, view_of
-from bflnode.node.privacy.owner.enrolment import register
 from bflnode.node.privacy.policy import Policy
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.studies.testnet import Testnet, start_testnet
+from bflnode.node.workers.jobs import StatisticJob, SumRound
 from bflnode.node.workers.sum_jobs import round_start, run_statistic, sum_task
-from bflnode.node.workers.worker_protocol import StatisticJob, SumRound
 from bflnode.storage.blob_store import BlobStore
 
 CHAIN = ChainId(bytes(32))

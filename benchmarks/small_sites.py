@@ -47,8 +47,8 @@ from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.columns import TargetClass
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED
+from bflnode.node.workers.jobs import Candidate, SiteScoreJob
 from bflnode.node.workers.scoring_jobs import run_site_scores
-from bflnode.node.workers.worker_protocol import Candidate, SiteScoreJob
 
 OUTSIDE_SAMPLES = 2000
 TRAILING_POINTS, FAR_POINTS = 3, 5

@@ -20,9 +20,9 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from bflnode.consensus.codec.keys import _judge_and_remember
 from bflnode.node.audit.verify import verify_chain
-from bflnode.node.state.journal import Journal
-from bflnode.node.state.pruning import Retention
-from bflnode.node.state.stored_chain import replay
+from bflnode.node.chain.stored import replay
+from bflnode.node.journal import Journal
+from bflnode.node.models.pruning import Retention
 from bflnode.node.sync.chain_transfer import export_chain, export_range, import_chain, open_archive
 from bflnode.storage.blob_store import BlobStore, StoredBlob
 from bflnode.storage.chain_check import check_links

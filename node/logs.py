@@ -16,8 +16,8 @@ from io import TextIOWrapper
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
 
-from .formatting import printable
 from .p2p.transport.rate_limits import Rate, TokenBucket
+from .support.formatting import printable
 
 LOG_FORMAT = "%(asctime)s %(levelname)-7s %(name)s: %(message)s"
 

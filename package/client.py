@@ -28,9 +28,9 @@ from bflnode.node.api.learning_types import (
     Task,
 )
 from bflnode.node.api.named_metrics import STAGES, stage_metrics
+from bflnode.node.api.statement import Statement
 from bflnode.node.experiments.run_reader import RunReader, read_runs
 from bflnode.node.queries.reader import Reader, connect
-from bflnode.node.reports.statement import Statement
 
 if TYPE_CHECKING:
     import numpy as np

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 from bflnode.fl.analyses.regressions.inference import InferenceError
 from bflnode.node.api.errors import UnreachableError
 from bflnode.node.reports.analysis_plots import Figure
-from bflnode.node.reports.result_table import ResultTable
 from bflnode.node.reports.summary import Summary
 from bflnode.node.studies.errors import AnalysisFailed, PublicationError, SettingsError, StudyError
 from bflnode.node.studies.publication import Quote
@@ -23,6 +22,7 @@ from bflnode.node.studies.study import Node, Plan, Study, connect
 from bflnode.node.studies.task import AnalysisTask
 from bflnode.node.studies.testnet import Testnet, start_testnet
 from bflnode.node.studies.training import TrainingResults, TrainingTask
+from bflnode.node.support.result_table import ResultTable
 
 __all__ = [
     "AnalysisFailed",

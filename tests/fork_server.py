@@ -137,7 +137,7 @@ def _save_coverage_after_each_job() -> None:
     """A node ends its workers with SIGKILL, which would lose their measurements for `make coverage`."""
     from coverage import Coverage
 
-    from bflnode.node.workers.worker import _Worker
+    from bflnode.node.workers.main import _Worker
 
     answer = _Worker._answer
 
@@ -151,7 +151,7 @@ def _save_coverage_after_each_job() -> None:
 
 def _preload() -> None:
     from bflnode.fl import torch_setup
-    from bflnode.node.cli import bflnode
+    from bflnode.node.cli.root import bflnode
 
     torch_setup.preload()
     gc.disable()  # until the launcher has frozen the imported objects

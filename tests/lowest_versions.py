@@ -21,8 +21,8 @@ QUICK_TESTS = (
     "fl/images/test_file.py",
     "fl/tensors/test_weights.py",
     "node/config/test_settings.py",
-    "node/commands/console/test_options.py",
-    "node/commands/console/test_output.py",
+    "node/cli/console/test_options.py",
+    "node/cli/console/test_output.py",
 )
 """A real network, which uses most dependencies, and fast tests of file formats and error messages."""
 
@@ -36,15 +36,15 @@ FURTHER_TESTS = (
     "node/experiments/test_file.py",
     "node/experiments/test_report.py",
     "node/p2p/transport/test_secure_channel.py",
-    "node/pages",
+    "node/dashboard",
     "node/rpc/test_access.py",
     "node/rpc/test_server.py",
-    "node/commands/test_cli.py",
+    "node/cli/test_cli.py",
     "node/config/test_edited_files.py",
     "node/tasks/test_publish.py",
     "node/keys/test_keystore.py",
-    "node/commands/console/test_event_files.py",
-    "node/commands/datasets/test_tables.py",
+    "node/cli/console/test_event_files.py",
+    "node/cli/datasets/test_tables.py",
 )
 """The other tests of code that calls a dependency or an extra directly."""
 
@@ -67,7 +67,7 @@ TORCH_TESTS = (
     "fl/test_runtime.py",
     "fl/serving/test_export.py",
     "fl/train/test_local.py",
-    "node/commands/training/test_predictions.py",
+    "node/cli/training/test_predictions.py",
 )
 """A real network, training, the values that validators recompute, encoders, and export to ONNX and `torch.export`."""
 

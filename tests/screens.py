@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 from rich.cells import cell_len
 
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 
 COLUMNS, LINES = 80, 24
 

@@ -12,9 +12,9 @@ import pytest
 import trio
 
 from bflnode.fl.train import local
-from bflnode.node.workers import worker
+from bflnode.node.workers import main
 from bflnode.node.workers.launcher_messages import StartProcess
-from bflnode.node.workers.worker_start import ForkedWorker
+from bflnode.node.workers.start import ForkedWorker
 from tests.fork_server import fork_server
 from tests.strict_gpu import StrictGpu
 
@@ -79,4 +79,4 @@ class Machine:
 def run_worker(arguments) -> int:
     folder, count, *rest = arguments
     with Machine(Path(folder), int(count)).installed():
-        return worker.main(rest)
+        return main.main(rest)

@@ -16,7 +16,7 @@ from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.economy.cluster_pay import bfln_payout
 from bflnode.fl.loaders.datasets import KINDS
 from bflnode.fl.models.architectures import architecture
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 from tests.command_reference import CLI_PAGE, command_index, full_reference, site_text
 
 ROOT = Path(__file__).parent.parent

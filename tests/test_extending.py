@@ -44,11 +44,11 @@ GRACE = """
 from dataclasses import replace
 
 from bflnode.consensus.chain.task import Phase
-from bflnode.node.studies._earlier_task import EarlierTask
+from bflnode.node.studies.earlier_task import EarlierTask
 from bflnode.node.tasks.assembly import assemble
 from bflnode.node.tasks.builder import TaskInputs, toml_spelling
 from bflnode.node.tasks.task_file import parse_settings
-from bflnode.node.tasks.venues import PUBLISHED
+from bflnode.node.tasks.entry_points import PUBLISHED
 from tests.consensus.harness import Harness
 from tests.consensus.setups import SPECIFICATION, Setup
 
@@ -72,7 +72,7 @@ from bflnode.consensus.chain.terms import unsupported_term
 from bflnode.node.tasks.assembly import assemble
 from bflnode.node.tasks.builder import TaskInputs
 from bflnode.node.tasks.task_file import parse_settings
-from bflnode.node.tasks.venues import PUBLISHED
+from bflnode.node.tasks.entry_points import PUBLISHED
 
 rules = rules_of(LATEST_EDITION - 1)
 for choice in {"rule": "blend", "similarity": "updates"}, {"pay": "samples"}, {"times": {"grace": 9}}:

@@ -35,7 +35,7 @@ FOLLOWED = """
 follow_imports = skip
 [mypy-bflnode.client,bflnode.node.api.*,bflnode.node.queries.reader,bflnode.node.experiments.run_reader]
 follow_imports = silent
-[mypy-bflnode.node.queries.inspector,bflnode.node.queries.dispatch,bflnode.node.api.client]
+[mypy-bflnode.node.queries.chain_queries,bflnode.node.queries.dispatch,bflnode.node.api.client]
 follow_imports = skip
 """
 """Only what such a program meets: all that is behind it takes mypy a minute."""
@@ -81,7 +81,7 @@ def test_wheel_contains_every_tracked_file_of_the_packages(wheel: Path) -> None:
     tracked = subprocess.check_output(["git", "ls-files", *PACKAGES, "package"], cwd=ROOT, text=True).splitlines()
     expected = {f"bflnode/{name.removeprefix('package/')}" for name in tracked if (ROOT / name).exists()}
 
-    assert "bflnode/node/pages/templates/base.html" in expected
+    assert "bflnode/node/dashboard/templates/base.html" in expected
     assert expected - set(zipfile.ZipFile(wheel).namelist()) == set()
 
 

@@ -29,7 +29,7 @@ from bflnode.fl.analyses.results import no_findings
 from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS, load
 from bflnode.fl.methods.registry import methods
 from bflnode.node.reports.analysis_tables import summary, title
-from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
+from bflnode.node.workers.aggregation.job_planning import choice_name, choice_value
 from tests.consensus.chain.test_edition import genesis_with
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, network, publish
 

@@ -22,14 +22,14 @@ from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.models import LoadedModel
-from bflnode.node.founding.sites import SiteNetworkOptions, agreed_by, model_settings, sites_in
+from bflnode.node.membership.founding.sites import SiteNetworkOptions, agreed_by, model_settings, sites_in
 from bflnode.node.tasks.builder import with_default_participants
 from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import TaskSettings, nest
 from bflnode.node.testnets.auto.choice import DataFacts, choose_model
 from bflnode.node.testnets.auto.facts import read_facts
+from bflnode.node.workers.jobs import SiteScoreJob
 from bflnode.node.workers.scoring_jobs import run_site_scores
-from bflnode.node.workers.worker_protocol import SiteScoreJob
 
 from . import experiment, nodes, scores, serving
 from .cases import AUTO, NO_NOISE, ON_NODES, Case, Split, training_and_test

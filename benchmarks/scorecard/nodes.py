@@ -25,8 +25,8 @@ from bflnode.fl.encoders.cached import embed_images, embed_texts
 from bflnode.fl.encoders.encoder import load_encoder
 from bflnode.fl.models.model_file import read_model
 from bflnode.models import LoadedModel
+from bflnode.node.actions.prediction.local_models import current_model, own_data
 from bflnode.node.config.home import Home
-from bflnode.node.operations.local_models import current_model, own_data
 from bflnode.node.queries.reader import open_reader
 
 from .cases import DEFAULT, Case, Dataset, ScorecardError, Split, training_and_test

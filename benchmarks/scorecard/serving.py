@@ -16,8 +16,8 @@ from bflnode.fl.train.prior import folded_tensors
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED
 from bflnode.node.duties.local_baseline import baseline_job
 from bflnode.node.task_profile import Personalisation
+from bflnode.node.workers.jobs import Candidate, SiteScoreJob, TrainJob
 from bflnode.node.workers.learners import learner_for
-from bflnode.node.workers.worker_protocol import Candidate, SiteScoreJob, TrainJob
 
 from .experiment import Trained
 

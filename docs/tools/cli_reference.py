@@ -14,9 +14,9 @@ from pathlib import Path
 
 import click
 
-from bflnode.node.cli import bflnode
-from bflnode.node.commands.console.option_groups import GroupedCommand
-from bflnode.node.commands.console.spellings import RenamedOption
+from bflnode.node.cli.console.option_groups import GroupedCommand
+from bflnode.node.cli.console.spellings import RenamedOption
+from bflnode.node.cli.root import bflnode
 
 PAGE = Path(__file__).parents[1] / "reference" / "cli.md"
 MARKER = "<!-- `make docs` generates the rest of this page from the commands' help texts. -->"

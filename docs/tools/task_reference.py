@@ -7,8 +7,8 @@ from typing import Any
 
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import TaskSettingsError
+from bflnode.node.tasks.entry_points import ENTRY_POINTS, PUBLISHED
 from bflnode.node.tasks.task_file import parse_settings, setting_schemas
-from bflnode.node.tasks.venues import ENTRY_POINTS, PUBLISHED
 
 PAGE = Path(__file__).parents[1] / "reference" / "task-file.md"
 

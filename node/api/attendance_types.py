@@ -2,8 +2,9 @@
 
 from typing import NotRequired, TypedDict
 
-from bflnode.node.formatting import duration
-from bflnode.node.reports._bars import Bar
+from bflnode.node.support.formatting import duration
+
+from .bars import Bar
 
 BARRED = "could not register, for low reputation"
 """The phrase of `absence_groups` for the accounts with a `Bar`."""

@@ -11,7 +11,7 @@ What belongs here: the keys of answers, and what their names don't say. Those ab
 from collections.abc import Sequence
 from typing import Literal, NotRequired, TypeAlias, TypedDict
 
-from ._dataset_choice import ChoiceFacts
+from .dataset_choice import ChoiceFacts
 from .learning_types import Disclosure, JournalEntry, Json
 from .query_types import Query
 from .round_view import BlockRound, ElectionMethod

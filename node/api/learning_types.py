@@ -6,10 +6,9 @@ Units are those of `chain_types`. Accuracies range from 0 to 1.
 from collections.abc import Sequence
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
-from bflnode.node.reports._bars import Bar
-
-from ._cluster_types import ClusterEvidence
 from .attendance_types import Attendance, SiteCounts
+from .bars import Bar
+from .cluster_types import ClusterEvidence
 from .round_view import RoundView
 from .selection_types import Selection
 from .site_model_types import AppliedModel, SiteModels, Verdict

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Literal, TypedDict
 
-from bflnode.node.formatting import duration, listed
+from bflnode.node.support.formatting import duration, listed
 
 Connection = Literal["self", "direct", "relayed", "unreachable", "unknown"]
 

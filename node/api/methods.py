@@ -8,8 +8,6 @@ may be named by their first digits, learning rounds and heights by their numbers
 
 from typing import Any, Protocol
 
-from bflnode.node.reports.statement import Statement
-
 from .analysis_types import AnalysisInfo
 from .chain_types import (
     Account,
@@ -59,6 +57,7 @@ from .learning_types import (
 )
 from .member_types import Members
 from .site_model_types import Verdict
+from .statement import Statement
 from .wait_types import PendingWork
 
 

@@ -6,7 +6,7 @@ A recipe chooses its metrics' names, so they are users' text. Only `accuracy` an
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from bflnode.node.formatting import percent
+from bflnode.node.support.formatting import percent
 
 STAGES = ("received", "post", "control")
 """The models that a client evaluates: before local training, after it, and the local-only baseline."""

@@ -7,8 +7,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Literal, NotRequired, TypeAlias, TypedDict
 
-from bflnode.node.formatting import listed, plain_tokens, short
-from bflnode.node.reports._bars import Bar, bars_text
+from bflnode.node.support.formatting import listed, plain_tokens, short
+
+from .bars import Bar, bars_text
 
 ElectionMethod: TypeAlias = Literal["cacc", "race", "stake"]
 

@@ -2,7 +2,7 @@
 
 from typing import Final, Literal, NotRequired, TypedDict
 
-from ._dataset_choice import ChoiceFacts
+from .dataset_choice import ChoiceFacts
 
 GLOBAL: Final = "global"
 """The task's result; at a site in a group, that group's model."""

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable
 from typing import Literal, TypedDict
 
-from bflnode.node.formatting import duration, listed, size_text, title_of_task_in
+from bflnode.node.support.formatting import duration, listed, size_text, title_of_task_in
 
 MAX_LISTED = 5
 """Members, and downloads, that a text names for one round."""

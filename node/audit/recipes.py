@@ -10,8 +10,8 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.recipes.learner import stop_processes
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.workers.worker_protocol import RecipeRun
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.workers.jobs import RecipeRun
 
 
 class NotRecomputedError(Exception):

@@ -24,15 +24,9 @@ from bflnode.consensus.state.task_tables import ShapleyEvaluation
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes, task_model
 from bflnode.fl.recipes import RecipeError
 from bflnode.node.task_profile import defines_inputs
-from bflnode.node.workers.coalition_jobs import UnusableError, coalitions_job, open_validation, round_files
-from bflnode.node.workers.round_schemes import Paths, RoundInputs, RoundScheme, round_scheme, wrong_measurement
-from bflnode.node.workers.worker_protocol import (
-    CoalitionsJob,
-    JobWith,
-    MatrixJob,
-    MatrixResult,
-    RecipeRun,
-)
+from bflnode.node.workers.aggregation.coalitions import UnusableError, coalitions_job, open_validation, round_files
+from bflnode.node.workers.aggregation.schemes import Paths, RoundInputs, RoundScheme, round_scheme, wrong_measurement
+from bflnode.node.workers.jobs import CoalitionsJob, JobWith, MatrixJob, MatrixResult, RecipeRun
 from bflnode.storage.blob_files import StagedBlob
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import CorruptBlobError, MissingError, from_os_error
@@ -159,7 +153,7 @@ class _Audit:
         return paths, tuple(missing)
 
     def _run(self, job: JobWith[_Result], place: Path) -> _Result:
-        from bflnode.node.workers.worker_jobs import run_job
+        from bflnode.node.workers.handlers import run_job
 
         try:
             return run_job(job, lambda _fraction, _note: None, threads=1)

@@ -17,7 +17,7 @@ from bflnode.consensus.state.membership import current_key, is_removed, lineage
 from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, current_rules, participant_key, settled_key
 from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
 from bflnode.consensus.state.tree import StateReader
-from bflnode.node.reports.statement import SiteStatement, Statement, participant_status
+from bflnode.node.api.statement import SiteStatement, Statement, participant_status
 from bflnode.node.task_profile import profile_of
 
 ROUNDS_PER_REQUEST = 500

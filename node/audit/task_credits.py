@@ -22,7 +22,7 @@ from bflnode.consensus.state.task_tables import ShapleyEvaluation
 from bflnode.consensus.state.tree import StateReader
 from bflnode.storage.chain_store import ChainStore
 
-from ._pay_records import COMMITTEE_ACTIONS, PayRecords, TaskRecords, stopped_tasks
+from .pay_records import COMMITTEE_ACTIONS, PayRecords, TaskRecords, stopped_tasks
 
 REFUND = "refund from"
 

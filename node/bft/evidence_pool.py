@@ -14,10 +14,10 @@ from bflnode.consensus.chain.transaction import MAX_TRANSACTION_BYTES, Evidence,
 from bflnode.consensus.codec.keys import AccountKey, account_text
 from bflnode.consensus.codec.rejection import Premature, Rejection
 from bflnode.consensus.codec.types import AccountId
-from bflnode.node.clock import now_ms
+from bflnode.node.chain.live import Chain
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.keys.signer_messages import SignerError
-from bflnode.node.state.chain import Chain
+from bflnode.node.support.clock import now_ms
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import from_os_error
 

@@ -1,7 +1,7 @@
 """Why a transaction was refused or dropped, in words for its sender and with a next step."""
 
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.node.state.decision_file import MORE_TOKENS
+from bflnode.node.chain.decision_file import MORE_TOKENS
 
 
 def refusal_message(rejection: Rejection) -> str:

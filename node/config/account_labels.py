@@ -3,7 +3,7 @@
 import re
 from collections.abc import Mapping
 
-from bflnode.node.formatting import SHORT_ID, short
+from bflnode.node.support.formatting import SHORT_ID, short
 
 ACCOUNT = re.compile(rf"\b[0-9a-f]{{{SHORT_ID},}}\b")
 """An account's id in a text, or a prefix of it."""

@@ -16,7 +16,7 @@ from pydantic import BaseModel, TypeAdapter, ValidationError
 
 from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME
 from bflnode.consensus.codec.keys import account_text, parse_account
-from bflnode.node.formatting import MIN_PREFIX, SHORT_ID, hex_digits
+from bflnode.node.support.formatting import MIN_PREFIX, SHORT_ID, hex_digits
 from bflnode.storage.durable import is_present, write_durably
 
 from .account_labels import ACCOUNT

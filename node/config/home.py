@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Self
 from bflnode.consensus.codec.types import AccountId, Signature
 from bflnode.fl.support.text_file import TextFileError, read_text
 from bflnode.node.keys.home_access import foreign_parent, make_top_folder, other_owner, refusal_text
-from bflnode.node.keys.private_files import (
+from bflnode.node.support.private_files import (
     NO_PERMISSIONS,
     closing_advice,
     is_on_open_disk,
@@ -27,8 +27,8 @@ from bflnode.node.keys.private_files import (
 )
 from bflnode.storage.durable import is_present, is_regular_file, write_durably
 
-from ._testnet_homes import is_testnet_home, is_testnet_key
 from .home_layout import HomeLayout
+from .testnet_homes import is_testnet_home, is_testnet_key
 
 if TYPE_CHECKING:
     from bflnode.consensus.chain.genesis import Genesis

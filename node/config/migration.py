@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from ._testnet_homes import has_public_data, read_testnet_file
+from .testnet_homes import has_public_data, read_testnet_file
 
 REMOVED_SETTING = "local_metrics"
 """Was in `[rpc]`. Local metrics now always need the token."""

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from urllib.parse import unquote_to_bytes, urlsplit
 
-from bflnode.node.formatting import split_credentials
+from bflnode.node.support.formatting import split_credentials
 
 DISABLED = "none"
 """Value of `p2p.proxy` with which the environment is ignored too."""

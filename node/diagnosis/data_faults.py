@@ -14,17 +14,17 @@ from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.tables.schemas.labels import doubtful_classes
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.data.datasets import summary
-from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.formatting import short
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.ingest.summary import summary
+from bflnode.node.journal import Journal
+from bflnode.node.models.stored_models import RESTORE_ADVICE, DamagedModelError, stored_models
+from bflnode.node.owner.lost_files import has_lost_entries, release_holds
+from bflnode.node.owner.privacy_faults import findings
+from bflnode.node.owner.setup import genesis_context
 from bflnode.node.privacy.checks import require_known_policies
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.outputs.stored_models import RESTORE_ADVICE, DamagedModelError, stored_models
-from bflnode.node.privacy.owner.findings import findings
-from bflnode.node.privacy.owner.lost_files import has_lost_entries, release_holds
-from bflnode.node.privacy.owner.setup import genesis_context
-from bflnode.node.state.journal import Journal
+from bflnode.node.support.formatting import short
 from bflnode.storage.errors import StorageError
 
 

@@ -16,10 +16,9 @@ import trio
 
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.api import chain_types
-from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.founding.own_address import stated_address, undialable_address_warnings
+from bflnode.node.membership.founding.address import stated_address, undialable_address_warnings
 from bflnode.node.p2p.about import chain_fault, genesis_digests, oldest_protocol, version_fault
 from bflnode.node.p2p.adapters.libp2p_greetings import Greeting, hear_greeting
 from bflnode.node.p2p.adapters.libp2p_tcp import FAMILIES
@@ -47,7 +46,8 @@ from bflnode.node.p2p.transport.listening import check_port_is_free
 from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.p2p.transport.tunnel import ProxyError, open_tunnel
-from bflnode.node.runtime.health import Cause
+from bflnode.node.runtime.health.findings import Cause
+from bflnode.node.support.clock import now_ms
 from bflnode.node.sync.peer_access import NOT_A_MEMBER
 
 from .checks import THIS_NODE, Check, CheckResult, InspectedNode, failed, ok, warning

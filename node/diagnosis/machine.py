@@ -10,15 +10,15 @@ from pathlib import Path
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.proxy import choose_proxy
 from bflnode.node.config.settings import Configuration, shard_path
-from bflnode.node.formatting import split_credentials
 from bflnode.node.keys.keystore import PASSPHRASE_FILE_VARIABLE
-from bflnode.node.keys.private_files import NO_PERMISSIONS, is_on_open_disk, is_open_to_all
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.notifications.delivery import DeliveryError, Sender
 from bflnode.node.notifications.outbox import read_outbox
 from bflnode.node.p2p.transport.tunnel import describe_proxy
 from bflnode.node.privacy.datasets.rebuilt_home import ON_HOLD, is_on_hold
-from bflnode.node.runtime.health import NEARLY_FULL_BYTES
+from bflnode.node.runtime.health.findings import NEARLY_FULL_BYTES
+from bflnode.node.support.formatting import split_credentials
+from bflnode.node.support.private_files import NO_PERMISSIONS, is_on_open_disk, is_open_to_all
 from bflnode.storage.errors import UNLIMITED_BYTES, StorageError, free_bytes
 from bflnode.storage.home_lock import find_holder, running_pid
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from bflnode.fl.support.dependencies import REINSTALL_PAIR, installed_version, is_installed, version_conflict
-from bflnode.node.data.task_dependencies import validation_obstacle
+from bflnode.node.task_model import validation_obstacle
 
 from .checks import THIS_NODE, Check, InspectedNode, failed, ok, warning
 

@@ -20,7 +20,7 @@ from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text,
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.proxy import VARIABLES
 from bflnode.node.config.toml_file import MAX_FILE_BYTES
-from bflnode.node.formatting import split_credentials
+from bflnode.node.support.formatting import split_credentials
 
 REMOVED = "[removed]"
 

@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 
 from bflnode.consensus.tendermint.messages import MAX_HEIGHT
+from bflnode.node.chain.rollback import import_commands
+from bflnode.node.chain.stored import has_store, read_only_store
 from bflnode.node.config.home import HomeError
-from bflnode.node.runtime.health import Cause
-from bflnode.node.state.kept_files import missing_files, missing_text
-from bflnode.node.state.rollback import import_commands
-from bflnode.node.state.stored_chain import has_store, read_only_store
+from bflnode.node.models.kept_files import missing_files, missing_text
+from bflnode.node.runtime.health.findings import Cause
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import InUseError, StorageError

@@ -23,17 +23,17 @@ from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.recipes.module_samples import module_samples
 from bflnode.fl.tensors.weights import check_weights, stored_table
-from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
-from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.data.task_dependencies import validation_obstacle
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.ingest.summary import MAX_SAMPLE_FILES_BYTES
+from bflnode.node.task_model import validation_obstacle
 from bflnode.node.task_profile import task_profile
-from bflnode.node.workers.trainer import JobError
-from bflnode.node.workers.worker_protocol import MatrixJob, PublicProbe
+from bflnode.node.workers.handle import JobError
+from bflnode.node.workers.jobs import MatrixJob, PublicProbe
 from bflnode.storage.blob_store import BlobStore
 
 from .context import DutyContext, read_local_data
 from .errors import CannotFulfilError, DatasetUnusableError
-from .models import approved_recipe, check_model, fetch_method, fetch_task_model
+from .task_models import approved_recipe, check_model, fetch_method, fetch_task_model
 from .waiting import sharing_of
 
 

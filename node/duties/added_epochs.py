@@ -9,8 +9,8 @@ from bflnode.consensus.chain.terms import FOURTH_TRAINING_VERSION, training_vers
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.train.settings import epochs_for_steps
 from bflnode.node.privacy.context import TaskView
-from bflnode.node.workers.trainer import JobRunner
-from bflnode.node.workers.worker_protocol import TrainJob, TrainResult
+from bflnode.node.workers.handle import JobRunner
+from bflnode.node.workers.jobs import TrainJob, TrainResult
 
 _log = logging.getLogger(__name__)
 

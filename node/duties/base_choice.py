@@ -15,13 +15,13 @@ from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.duties import Train
 from bflnode.node.privacy.gate import ReleasePlan
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.privacy.ledger import Event
 from bflnode.node.task_profile import profile_of
-from bflnode.node.workers.worker_protocol import JointModel
+from bflnode.node.workers.jobs import JointModel
 
 from .context import DutyHandler, read_local_data
 from .label_check import label_job
-from .models import fetch_task_model
+from .task_models import fetch_task_model
 
 _log = logging.getLogger(__name__)
 

@@ -21,19 +21,19 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.data.splitting import subkey
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.support.threads import ordered_map
-from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.data.datasets import DatasetFiles, data_salt
-from bflnode.node.data.recipes import RecipeFailedError
+from bflnode.node.ingest.recipes import RecipeFailedError
+from bflnode.node.ingest.summary import DatasetFiles, data_salt
+from bflnode.node.journal import Journal
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate, ReleasePlan
-from bflnode.node.state.journal import Journal
-from bflnode.node.sync.exchange import BlobExchange
+from bflnode.node.support.clock import now_ms
+from bflnode.node.sync.blob_exchange import BlobExchange
 from bflnode.node.sync.file_guard import FileGuard
-from bflnode.node.workers.trainer import JobRunner
+from bflnode.node.workers.handle import JobRunner
 from bflnode.storage.blob_files import stage
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import disk_errors, from_os_error

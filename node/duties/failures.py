@@ -26,8 +26,8 @@ from bflnode.consensus.rounds.duties import (
 )
 from bflnode.consensus.state.tables import PARTICIPANTS, TASKS, participant_key
 from bflnode.consensus.state.tree import StateReader
-from bflnode.node.workers.trainer import JobError, WorkerError
-from bflnode.node.workers.worker_protocol import RefusalReason
+from bflnode.node.workers.handle import JobError, WorkerError
+from bflnode.node.workers.jobs import RefusalReason
 from bflnode.storage.errors import MissingError, QuotaError, StorageError
 
 PERSISTENT_FAILURES = 2

@@ -22,15 +22,15 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.scoring.verdict import Measured, compare_with_alone
-from bflnode.node.api.comparison_text import verdict_text
 from bflnode.node.api.pending.work import FINAL_SCORES, work_item
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, PERSONALISED
 from bflnode.node.api.wait_types import WorkItem
+from bflnode.node.chain.live import Chain
+from bflnode.node.chain.task_history import TaskHistory, recent_tasks
 from bflnode.node.config.home import HomeError
-from bflnode.node.data.datasets import recipe_input, summary
-from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
-from bflnode.node.privacy.guarantee import is_of_table
-from bflnode.node.privacy.outputs.final_scores import (
+from bflnode.node.findings.label_warnings import DATASET_PREFIX, record_warning, remedy_text
+from bflnode.node.ingest.summary import recipe_input, summary
+from bflnode.node.models.final_scores import (
     FinalScores,
     Outcome,
     SiteFiles,
@@ -42,33 +42,33 @@ from bflnode.node.privacy.outputs.final_scores import (
     site_files,
     site_task,
 )
-from bflnode.node.privacy.outputs.label_warnings import DATASET_PREFIX, record_warning, remedy_text
-from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
-from bflnode.node.privacy.outputs.personal_models import copy_model
-from bflnode.node.privacy.outputs.repeated_rows import has_repeated_rows, scores_without_verdict
-from bflnode.node.privacy.outputs.step_counts import with_steps
-from bflnode.node.privacy.outputs.stored_models import RESTORE_ADVICE, DamagedModelError
-from bflnode.node.state.chain import Chain
-from bflnode.node.state.results import best_model, description_files
-from bflnode.node.state.served_task import has_stopped_training
-from bflnode.node.state.task_history import TaskHistory, recent_tasks
-from bflnode.node.state.verdicts import final_verdict
+from bflnode.node.models.pending_personalisation import awaited_pending
+from bflnode.node.models.personal_models import copy_model
+from bflnode.node.models.repeated_rows import has_repeated_rows, scores_without_verdict
+from bflnode.node.models.results import best_model, description_files
+from bflnode.node.models.served_task import has_stopped_training
+from bflnode.node.models.step_counts import with_steps
+from bflnode.node.models.stored_models import RESTORE_ADVICE, DamagedModelError
+from bflnode.node.models.verdicts import final_verdict
+from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
+from bflnode.node.privacy.guarantee import is_of_table
+from bflnode.node.reports.comparison_text import verdict_text
 from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import Personalisation, profile_of
-from bflnode.node.workers.aggregation_jobs import stored_memory
+from bflnode.node.workers.aggregation.job_planning import stored_memory
+from bflnode.node.workers.handle import WorkerHandle
 from bflnode.node.workers.job_files import combined_model, remove_results, write_result
-from bflnode.node.workers.trainer import WorkerHandle
-from bflnode.node.workers.worker_protocol import Candidate, Memory, SiteScoreJob
+from bflnode.node.workers.jobs import Candidate, Memory, SiteScoreJob
 from bflnode.storage.task_archives import MissingArchiveError
 
-from ._failure_policy import SiteJob, with_retries
-from ._previous_task import previous_task
 from .context import DutyContext
 from .errors import DatasetUnusableError
+from .failure_policy import SiteJob, with_retries
 from .failures import error_line, is_disk_failure
 from .local_baseline import BaselineTrainer, baseline_installation
-from .models import approved_recipe, fetch_task_model
+from .previous_task import previous_task
 from .scoring import MAX_PAUSE_S, PAUSE_S
+from .task_models import approved_recipe, fetch_task_model
 
 _log = logging.getLogger(__name__)
 

@@ -22,12 +22,7 @@ from bflnode.consensus.rounds.screening.label_check import heeds_label_report, t
 from bflnode.consensus.state.tables import SETTLED, round_of, settled_key
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.label_check import LabelCheck, finding_text
-from bflnode.node.data.datasets import recipe_input, summary
-from bflnode.node.data.joint_model import JointSource, report_for
-from bflnode.node.exception_groups import unwrapped_errors
-from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
-from bflnode.node.privacy.gate import ReleasePlan
-from bflnode.node.privacy.outputs.label_warnings import (
+from bflnode.node.findings.label_warnings import (
     DATASET_PREFIX,
     LATER_UNPAID_RISK,
     UNPAID_RISK,
@@ -35,14 +30,19 @@ from bflnode.node.privacy.outputs.label_warnings import (
     record_warning,
     remedy_text,
 )
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.ingest.summary import recipe_input, summary
+from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
+from bflnode.node.privacy.gate import ReleasePlan
+from bflnode.node.privacy.ledger import Event
+from bflnode.node.support.exception_groups import unwrapped_errors
 from bflnode.node.task_profile import task_profile
-from bflnode.node.workers.trainer import WorkerError
-from bflnode.node.workers.worker_protocol import JointModel, LabelJob
+from bflnode.node.workers.aggregation.joint_model import JointSource, report_for
+from bflnode.node.workers.handle import WorkerError
+from bflnode.node.workers.jobs import JointModel, LabelJob
 from bflnode.storage.errors import MissingError, QuotaError, StorageError
 
 from .context import DutyContext, DutyHandler, read_local_data
-from .models import approved_recipe, fetch_task_model
+from .task_models import approved_recipe, fetch_task_model
 
 _log = logging.getLogger(__name__)
 

@@ -29,38 +29,33 @@ from bflnode.fl.support.devices import cpu_fallback
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.api.site_model_types import LOCAL_ONLY
 from bflnode.node.config.home import HomeError
-from bflnode.node.data._plain_manifest import plain_manifest_id
-from bflnode.node.data.datasets import recipe_input, summary
+from bflnode.node.ingest.summary import recipe_input, summary
+from bflnode.node.models.pending_baselines import PendingRound, add_pending, pending_rounds, remove_pending
+from bflnode.node.models.personal_models import keep_baseline
+from bflnode.node.models.postponement import postpone, resume
+from bflnode.node.models.step_counts import record_steps
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.used_data import is_awaited, require_present
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.guarantee import is_of_table
-from bflnode.node.privacy.outputs.pending_baselines import (
-    PendingRound,
-    add_pending,
-    pending_rounds,
-    remove_pending,
-)
-from bflnode.node.privacy.outputs.personal_models import keep_baseline
-from bflnode.node.privacy.outputs.postponement import postpone, resume
-from bflnode.node.privacy.outputs.step_counts import record_steps
 from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
+from bflnode.node.task_model import plain_manifest_id
 from bflnode.node.task_profile import baseline_training, task_profile
 from bflnode.node.tasks.task_file import DEFAULTS
+from bflnode.node.workers.handle import JOB_TASK, WorkerHandle, WorkerStatus
 from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.trainer import JOB_TASK, WorkerHandle, WorkerStatus
-from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, TrainJob, TrainResult
-from bflnode.node.workers.worker_start import set_idle_priority
+from bflnode.node.workers.jobs import EvaluateJob, Noise, PersonalFiles, TrainJob, TrainResult
+from bflnode.node.workers.start import set_idle_priority
 from bflnode.storage.durable import is_present, matching_paths
 from bflnode.storage.errors import MissingError
 
-from ._failure_policy import Action, SiteJob, choose_action, with_retries
 from .added_epochs import with_loop_epochs
 from .baseline_schedule import BaselineSchedule
 from .client import training_job
 from .context import DutyContext
+from .failure_policy import Action, SiteJob, choose_action, with_retries
 from .failures import Retries, error_line, is_disk_failure
-from .models import approved_recipe, fetch_task_model
+from .task_models import approved_recipe, fetch_task_model
 
 _log = logging.getLogger(__name__)
 

@@ -27,13 +27,8 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.node.api.site_model_types import PERSONALISED
 from bflnode.node.config.home import HomeError
-from bflnode.node.data.datasets import recipe_input
-from bflnode.node.privacy.context import TaskView
-from bflnode.node.privacy.datasets.used_data import is_awaited, require_present
-from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
-from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
-from bflnode.node.privacy.gate import ReleasePlan
-from bflnode.node.privacy.outputs.pending_personalisation import (
+from bflnode.node.ingest.summary import recipe_input
+from bflnode.node.models.pending_personalisation import (
     PendingFile,
     PendingPersonalisation,
     discard_pending,
@@ -43,26 +38,24 @@ from bflnode.node.privacy.outputs.pending_personalisation import (
     store_pending,
     tasks_with_pending_files,
 )
-from bflnode.node.privacy.outputs.personal_models import discard_averages, keep_personal_model
-from bflnode.node.privacy.outputs.postponement import resume
+from bflnode.node.models.personal_models import discard_averages, keep_personal_model
+from bflnode.node.models.postponement import resume
+from bflnode.node.privacy.context import TaskView
+from bflnode.node.privacy.datasets.used_data import is_awaited, require_present
+from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
+from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
+from bflnode.node.privacy.gate import ReleasePlan
 from bflnode.node.task_profile import site_training
+from bflnode.node.workers.handle import JOB_TASK
 from bflnode.node.workers.job_files import remove_results, repeat_result
-from bflnode.node.workers.trainer import JOB_TASK
-from bflnode.node.workers.worker_protocol import (
-    EvaluateResult,
-    LookAhead,
-    PersonalFiles,
-    PersonalJob,
-    TrainJob,
-    TrainResult,
-)
+from bflnode.node.workers.jobs import EvaluateResult, LookAhead, PersonalFiles, PersonalJob, TrainJob, TrainResult
 from bflnode.storage.errors import StorageError
 
-from ._failure_policy import Action, SiteJob, choose_action, with_retries
 from .context import DutyContext, DutyHandler, read_local_data
 from .errors import CannotFulfilError
+from .failure_policy import Action, SiteJob, choose_action, with_retries
 from .failures import Retries, is_disk_failure
-from .models import approved_recipe, fetch_task_model
+from .task_models import approved_recipe, fetch_task_model
 
 _log = logging.getLogger(__name__)
 

@@ -22,8 +22,8 @@ from bflnode.consensus.rounds.duties import Aggregate, AttestTo, expected_aggreg
 from bflnode.consensus.state.tables import SETTLED, TASKS, round_of, settled_key
 from bflnode.consensus.state.tree import StateReader
 from bflnode.node.sync.scheduling import DOWNLOAD_TASK
-from bflnode.node.workers.aggregation_jobs import needs_probe
-from bflnode.node.workers.trainer import JOB_TASK
+from bflnode.node.workers.aggregation.job_planning import needs_probe
+from bflnode.node.workers.handle import JOB_TASK
 from bflnode.storage.blob_files import StagedBlob
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import StorageError

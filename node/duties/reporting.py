@@ -11,16 +11,16 @@ from bflnode.consensus.chain.terms import NO_BLOB, selection_of
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.rounds.duties import MaskUpdate, Train
 from bflnode.fl.models.task_model import manifest_bytes
-from bflnode.node.data.datasets import recipe_input
+from bflnode.node.ingest.summary import recipe_input
 from bflnode.node.privacy.outputs.masking import MaskingClient
 from bflnode.node.privacy.outputs.metric_reports import NoReportError, Reporter, ReportPlan
 from bflnode.node.task_profile import Personalisation, profile_of
-from bflnode.node.workers.trainer import JobError
-from bflnode.node.workers.worker_protocol import ScoreJob
+from bflnode.node.workers.handle import JobError
+from bflnode.node.workers.jobs import ScoreJob
 
 from .context import DutyContext, DutyHandler, read_local_data
 from .failures import error_line
-from .models import approved_recipe, fetch_task_model
+from .task_models import approved_recipe, fetch_task_model
 
 _log = logging.getLogger(__name__)
 

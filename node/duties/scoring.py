@@ -25,25 +25,25 @@ from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.api.pending.work import ROUND_SCORES, work_item
 from bflnode.node.api.site_model_types import PERSONALISED
 from bflnode.node.api.wait_types import WorkItem
-from bflnode.node.data.datasets import summary
+from bflnode.node.chain.live import Chain
+from bflnode.node.chain.task_history import recent_tasks
+from bflnode.node.ingest.summary import summary
+from bflnode.node.models.final_scores import is_update_withdrawn
+from bflnode.node.models.pending_personalisation import awaited_pending
+from bflnode.node.models.personal_models import personal_memory
+from bflnode.node.models.postponement import is_postponed
+from bflnode.node.models.repeated_rows import comparison_without_verdict, has_repeated_rows
+from bflnode.node.models.stored_models import latest_model
 from bflnode.node.privacy.datasets.rebuilt_home import load_origin
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
-from bflnode.node.privacy.outputs.final_scores import is_update_withdrawn
-from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
-from bflnode.node.privacy.outputs.personal_models import personal_memory
-from bflnode.node.privacy.outputs.postponement import is_postponed
-from bflnode.node.privacy.outputs.repeated_rows import comparison_without_verdict, has_repeated_rows
-from bflnode.node.privacy.outputs.stored_models import latest_model
-from bflnode.node.state.chain import Chain
-from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import Personalisation, task_profile
-from bflnode.node.workers.aggregation_jobs import stored_memory
-from bflnode.node.workers.trainer import WorkerHandle
-from bflnode.node.workers.worker_protocol import CompareJob, CompareResult
+from bflnode.node.workers.aggregation.job_planning import stored_memory
+from bflnode.node.workers.handle import WorkerHandle
+from bflnode.node.workers.jobs import CompareJob, CompareResult
 
-from ._failure_policy import SiteJob, with_retries
 from .context import DutyContext
+from .failure_policy import SiteJob, with_retries
 from .failures import error_line, is_disk_failure
 
 _log = logging.getLogger(__name__)

@@ -30,17 +30,15 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
 from bflnode.consensus.state.tables import round_of
 from bflnode.fl.models.task_model import manifest_bytes
-from bflnode.node.exception_groups import unwrapped_errors
+from bflnode.node.owner.binding import choose_dataset, require_usable
+from bflnode.node.owner.node_registration import registered_dataset
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
 from bflnode.node.privacy.gate import ReleasePlan
-from bflnode.node.privacy.owner._binding import choose_dataset, require_usable
-from bflnode.node.privacy.owner._node_registration import registered_dataset
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.privacy.ledger import Event
+from bflnode.node.support.exception_groups import unwrapped_errors
 from bflnode.node.task_profile import profile_of, task_profile
-from bflnode.node.workers._causes import Cause
-from bflnode.node.workers.aggregation_jobs import shares_by_steps
-from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.round_schemes import (
+from bflnode.node.workers.aggregation.job_planning import shares_by_steps
+from bflnode.node.workers.aggregation.schemes import (
     INVALID_UPDATE,
     Paths,
     RoundInputs,
@@ -53,18 +51,16 @@ from bflnode.node.workers.round_schemes import (
     with_measurements,
     wrong_measurement,
 )
-from bflnode.node.workers.trainer import JobError
-from bflnode.node.workers.worker_protocol import (
-    MatrixJob,
-    OwnProbeJob,
-    RefusalReason,
-)
+from bflnode.node.workers.causes import Cause
+from bflnode.node.workers.handle import JobError
+from bflnode.node.workers.job_files import remove_results
+from bflnode.node.workers.jobs import MatrixJob, OwnProbeJob, RefusalReason
 from bflnode.storage.errors import MissingError, QuotaError
 
 from .context import DutyContext, DutyHandler, read_local_data
 from .errors import DatasetUnusableError
-from .models import approved_recipe, fetch_method, fetch_task_model, fetch_update_check
 from .precomputation import Computed, Precomputations
+from .task_models import approved_recipe, fetch_method, fetch_task_model, fetch_update_check
 from .waiting import Patience, fetch_in_time, last_vote_ms, sharing_of
 
 _log = logging.getLogger(__name__)

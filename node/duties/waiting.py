@@ -15,7 +15,7 @@ from bflnode.consensus.rounds.availability import has_quorum_voted
 from bflnode.consensus.state.tables import current_validators, round_of
 from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.wait_types import DownloadProgress, FileDownload
-from bflnode.node.sync.exchange import BlobExchange
+from bflnode.node.sync.blob_exchange import BlobExchange
 from bflnode.node.sync.scheduling import Progress
 from bflnode.node.sync.sharing import MAX_PARTNERS, Sharing
 

@@ -8,9 +8,9 @@ from pathlib import Path
 from bflnode.consensus.chain.transaction import AggregateBody
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.support.usage import Used, record
-from bflnode.node.workers.round_schemes import ModelScheme, round_inputs, round_labels, round_scheme
-from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import (
+from bflnode.node.workers.aggregation.schemes import ModelScheme, round_inputs, round_labels, round_scheme
+from bflnode.node.workers.handlers import run_job
+from bflnode.node.workers.jobs import (
     AggregateJob,
     MatrixJob,
     MatrixResult,

@@ -9,9 +9,9 @@ from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.economy.shapley import Coalition, coalitions, is_complete, packed
 from bflnode.consensus.economy.shapley_phases import players
-from bflnode.node.workers.coalition_jobs import all_files, coalitions_job
-from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import CoalitionsResult, RecipeRun
+from bflnode.node.workers.aggregation.coalitions import all_files, coalitions_job
+from bflnode.node.workers.handlers import run_job
+from bflnode.node.workers.jobs import CoalitionsResult, RecipeRun
 
 from .file import ExperimentError
 from .store import RunFolder

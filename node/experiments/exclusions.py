@@ -7,9 +7,9 @@ from typing import TypedDict
 from bflnode.fl.data.samples import printable
 from bflnode.node.api.learning_types import NO_CLIENT
 
-from ._own_pay import REJECTED
-from ._report_markup import markdown_text
 from .file import RunPlan
+from .own_pay import REJECTED
+from .report_markup import markdown_text
 from .results import read_run_table
 from .store import ExperimentFolder
 

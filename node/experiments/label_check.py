@@ -11,7 +11,7 @@ from bflnode.consensus.rounds.screening.label_check import label_report
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.scoring.label_check import finding_text
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.data.joint_model import JointSource, report_for
+from bflnode.node.workers.aggregation.joint_model import JointSource, report_for
 from bflnode.node.workers.scoring_jobs import joint_tensors
 
 from .chain import VirtualChain

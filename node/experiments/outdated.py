@@ -11,8 +11,8 @@ from pathlib import Path
 from bflnode.fl.dp.accounting import FIXED_DELTA_EDITION
 from bflnode.node.config.toml_file import parse_table
 
-from ._growth import StoredFolder
 from .file import EQUAL_STEPS_EDITION, Experiment, MethodEntry
+from .growth import StoredFolder
 
 FIXED_DELTA_FORMAT = 2
 """The `format` of a folder of edition 12 in which the method `private` defaults to delta 1e-5, and not to n^-1.1."""

@@ -29,13 +29,13 @@ from bflnode.fl.tensors.weights import Tensors, parse, serialize
 from bflnode.node.config.home import expanded
 from bflnode.node.config.memory import memory_limits
 
-from ._weighting import weighs_samples
 from .chain import Registration
 from .classifier_run import sample_counts
 from .file import ExperimentError, RunPlan
 from .pool import Pool
 from .round import Simulation, cluster_exactly
 from .store import ExperimentFolder
+from .weighting import weighs_samples
 
 _log = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ RECIPE_LOG = "recipe.log"
 
 def site_datasets(folder: ExperimentFolder, scratch: Path, attack: Attack | None = None) -> tuple[Path, ...]:
     """The sites' datasets as a testnet gives them to a recipe: each an .npz or an unparsed folder."""
-    from bflnode.node.founding.sites import recipe_sites
+    from bflnode.node.membership.founding.sites import recipe_sites
 
     experiment = folder.experiment
     sites = recipe_sites(folder.source / expanded(experiment.data.path), scratch)

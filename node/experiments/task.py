@@ -15,6 +15,7 @@ from bflnode.fl.train.settings import OPTION_KEYS
 from bflnode.node.tasks.assembly import check_for_entry_point
 from bflnode.node.tasks.builder import TaskSettingsError, aggregation_fields
 from bflnode.node.tasks.conditions import ANY_CLASSIFIER, refuse
+from bflnode.node.tasks.entry_points import EXPERIMENT
 from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
@@ -25,8 +26,7 @@ from bflnode.node.tasks.task_file import (
     parse_settings,
     setting_schemas,
 )
-from bflnode.node.tasks.venues import EXPERIMENT
-from bflnode.node.workers.aggregation_jobs import choice_name
+from bflnode.node.workers.aggregation.job_planning import choice_name
 
 _log = logging.getLogger(__name__)
 

@@ -7,7 +7,7 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
-from .private_files import close_to_others
+from bflnode.node.support.private_files import close_to_others
 
 _OWN_FOLDERS = ("data", "config")
 """A node creates these itself, whereas its top folder may be a mount point that belongs to anybody."""

@@ -24,8 +24,8 @@ from nacl.secret import SecretBox
 from bflnode.consensus.codec.keys import SecretKey, account_text, parse_account
 from bflnode.consensus.codec.types import AccountId
 from bflnode.fl.support.text_file import TextFileError, decode
+from bflnode.node.support.private_files import closing_advice, refused_mode
 
-from .private_files import closing_advice, refused_mode
 from .remote_signer import is_elsewhere
 
 PASSPHRASE_FILE_VARIABLE = "BFLNODE_PASSPHRASE_FILE"

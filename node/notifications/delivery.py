@@ -26,7 +26,7 @@ from bflnode.node.config.proxy import Proxy, authority, choose_proxy
 from bflnode.node.config.settings import Configuration
 from bflnode.node.p2p.transport.failures import root_cause
 from bflnode.node.p2p.transport.tunnel import ProxyError, connect_with_fallback, open_tunnel
-from bflnode.node.stewardship.waiting import page_url
+from bflnode.node.queries.awaiting_owner import page_url
 
 from .messages import Notification, mail_message, webhook_body
 

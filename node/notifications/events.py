@@ -4,9 +4,9 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from bflnode.node.config.notification_settings import EventKind, Notifications
-from bflnode.node.formatting import short
-from bflnode.node.state._site_findings import SiteFinding
-from bflnode.node.stewardship.waiting import Waiting, task_path
+from bflnode.node.findings.record import SiteFinding
+from bflnode.node.queries.awaiting_owner import Waiting, task_path
+from bflnode.node.support.formatting import short
 
 from .messages import Notification, new_notification
 from .outbox import Outbox, event_key

@@ -12,8 +12,8 @@ from email.policy import SMTP
 from email.utils import format_datetime
 from typing import Any
 
-from bflnode.node.clock import now_ms
 from bflnode.node.config.notification_settings import Notifications
+from bflnode.node.support.clock import now_ms
 
 _LOOKALIKES = str.maketrans("`<>&@[]\\", "'‹›＆＠［］＼")
 """For the characters that end a code span, or that some chat servers interpret even inside one."""

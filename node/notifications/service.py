@@ -17,14 +17,14 @@ from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.state.archive import registrations
 from bflnode.consensus.state.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.state.tree import StateReader
-from bflnode.node.clock import now_ms
+from bflnode.node.chain.task_history import recent_tasks
 from bflnode.node.config.home import KEY_MODE
-from bflnode.node.runtime.health import Cause, Finding
+from bflnode.node.findings.record import Severity, recorded_ms
+from bflnode.node.findings.screening import private_findings, task_warnings
+from bflnode.node.queries.awaiting_owner import waiting
+from bflnode.node.runtime.health.findings import Cause, Finding
 from bflnode.node.runtime.node import Node
-from bflnode.node.state._round_findings import private_findings, task_warnings
-from bflnode.node.state._site_findings import Severity, recorded_ms
-from bflnode.node.state.task_history import recent_tasks
-from bflnode.node.stewardship.waiting import waiting
+from bflnode.node.support.clock import now_ms
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import StorageError
 

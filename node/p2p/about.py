@@ -10,7 +10,7 @@ from bflnode.consensus.chain.edition import FIRST_EDITION
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.codec.encoding import Value, encode
 from bflnode.consensus.codec.hashing import tagged_hash
-from bflnode.node.formatting import printable
+from bflnode.node.support.formatting import printable
 
 from .messages import MAX_GENESIS_PARTS, OLDEST_PROTOCOL_VERSION, About
 

@@ -23,9 +23,9 @@ from libp2p.peer.id import ID
 from multiaddr import Multiaddr
 
 from bflnode.consensus.codec.rejection import Rejection
-from bflnode.node.clock import now_ms
 from bflnode.node.config.proxy import Proxy
-from bflnode.node.exception_groups import unwrapped_errors
+from bflnode.node.support.clock import now_ms
+from bflnode.node.support.exception_groups import unwrapped_errors
 
 from .adapters.libp2p_gossip import RepairedGossipSub, RepairedPubsub
 from .adapters.libp2p_repairs import (
@@ -45,8 +45,8 @@ from .protection.scores import Scores
 from .redialling import Redialler
 from .sessions import SessionHandlers, Sessions
 from .transport.addresses import host_and_port, parse_address
+from .transport.connection_gater import ConnectionGater
 from .transport.failures import root_cause, shielded
-from .transport.gate import ConnectionGater
 from .transport.hosts import source_of
 from .transport.late_nursery import LateNursery
 from .transport.listening import listen, reachable_addresses

@@ -17,7 +17,7 @@ from libp2p.network.connection.swarm_connection import SwarmConn
 from libp2p.network.exceptions import SwarmException
 
 from bflnode.consensus.codec.rejection import Rejection
-from bflnode.node.formatting import printable
+from bflnode.node.support.formatting import printable
 
 from .adapters.libp2p_repairs import GuardedHost
 from .transport.streams import MAX_REASON_BYTES, FrameStream, PeerId, TransportError

@@ -18,9 +18,9 @@ from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.codec.keys import AccountKey, verify
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
-from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration
+from bflnode.node.support.clock import now_ms
 
 from .about import chain_fault, genesis_digests, oldest_protocol, version_fault
 from .address_book import AddressBook

@@ -15,9 +15,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.forest import TREES
 from bflnode.fl.models.gam import GAM
 from bflnode.node.config.toml_file import shown
-from bflnode.node.data._recipe_errors import UnapprovedRecipeError
-from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
+from bflnode.node.ingest.recipes import RecipeStore, UnapprovedRecipeError
 
 from .context import NO_TASK, GateContext, TaskView
 from .datasets.input_shapes import shape_refusal
@@ -26,12 +24,13 @@ from .datasets.recorded_policy import policy_note
 from .datasets.row_units import check_repeated_persons
 from .datasets.store import DatasetStore
 from .datasets.withdrawal_checks import check_withdrawals
-from .disclosure._task_consents import CODE, TaskConsentError, can_lift_default, check_default_lifted
 from .disclosure.cohort_rules import check_cohort_policy, check_empty_analyses, check_masked_sites, check_site_totals
 from .disclosure.consent import check_consent, check_metrics_consent, check_training_filters, check_unmasked_consent
 from .disclosure.exact import check_history, has_row_sets, other_analyses
+from .disclosure.task_consents import CODE, TaskConsentError, can_lift_default, check_default_lifted
 from .disclosure.thresholds import check_raised_thresholds
 from .guarantee import is_of_table
+from .ledger import Approval, Event, LedgerEntry
 from .output_classes import OutputClass, output_class
 from .policy import Policy, PolicyError, load_policies
 from .preparation import manifest_model

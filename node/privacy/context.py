@@ -43,10 +43,10 @@ from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.data.manifest import is_recipe
 from bflnode.fl.dp.accounting import TaskCost
 from bflnode.node.api import chain_types
+from bflnode.node.chain.former_keys import former_keys
+from bflnode.node.chain.participation import registration_refusal
+from bflnode.node.chain.task_history import TaskHistory
 from bflnode.node.config.settings import Configuration, Tasks
-from bflnode.node.state.former_keys import former_keys
-from bflnode.node.state.participation import registration_refusal
-from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import TaskProfile, profile_of
 
 from .guarantee import cost_of, epsilon_asked, has_exact_sums, rounds_in, rounds_share, summed_cohort

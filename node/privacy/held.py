@@ -10,7 +10,7 @@ from pathlib import Path
 
 from bflnode.consensus.codec.types import Hash
 from bflnode.node.config.home import KEY_MODE, Home
-from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.support.private_files import make_private_folder
 from bflnode.storage.durable import TEMPORARY_SUFFIX, atomic_file, matching_paths, sync_folder
 from bflnode.storage.errors import disk_errors
 

@@ -4,9 +4,8 @@ from collections.abc import Mapping
 from enum import StrEnum
 from types import MappingProxyType
 
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
-
 from .context import TaskView
+from .ledger import Event, LedgerEntry
 from .policy import PolicyError
 
 

@@ -8,7 +8,7 @@ from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.node.config.home import Home
-from bflnode.node.data.task_models import model_of
+from bflnode.node.task_model import model_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import StorageError
 

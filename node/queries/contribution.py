@@ -25,9 +25,9 @@ from bflnode.consensus.state.tables import PARTICIPANTS
 from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, Stage
 from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.learning_types import Prospect, ReputationTerms, WorthRound, WorthTerms
-from bflnode.node.formatting import plain_tokens
+from bflnode.node.support.formatting import plain_tokens
 
-from ._valuation import round_losses
+from .shapley import round_losses
 
 MICRO = 10**6
 """Micro-nats in a nat."""

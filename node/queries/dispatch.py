@@ -13,8 +13,8 @@ from typing import Any, get_args, get_origin, get_type_hints
 from bflnode.node.api.errors import ParameterError
 
 from .analyses import analysis
+from .chain_queries import ChainQueries
 from .decisions import check_decision, decisions
-from .inspector import ChainQueries
 from .peers import stored_members
 from .proofs import commit, proof
 from .reputation import reputation, reputation_history

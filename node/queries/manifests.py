@@ -8,7 +8,7 @@ from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.node.api import learning_types
 from bflnode.node.api.errors import missing_manifest
 from bflnode.node.api.methods import NodeApi
-from bflnode.node.data._plain_manifest import plain_manifest_id
+from bflnode.node.task_model import plain_manifest_id
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError

@@ -25,19 +25,8 @@ from bflnode.fl.data.class_rates import SITE
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.train.interpolation import MEMORY
-from bflnode.node.api import _dataset_choice
-from bflnode.node.api.comparison_text import is_withheld
+from bflnode.node.api import dataset_choice
 from bflnode.node.api.learning_types import Memory, Model, ModelLine
-from bflnode.node.api.site_model_text import (
-    NEW_SPLIT_WARNING,
-    POSTPONED_BASELINE,
-    POSTPONED_PERSONALISATION,
-    choice_text,
-    class_labels,
-    mean_warning,
-    poor_fit,
-    previous_warning,
-)
 from bflnode.node.api.site_model_types import (
     BEST_ROUND,
     GLOBAL,
@@ -51,23 +40,33 @@ from bflnode.node.api.site_model_types import (
 from bflnode.node.api.task_kinds import consequences
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.findings.label_warnings import POLARITY_ADVICE, holds_images, label_warning
+from bflnode.node.findings.open_findings import open_findings
+from bflnode.node.journal import Journal
+from bflnode.node.models.final_scores import FinalScores, Outcome, SiteFiles, SiteTask, load_scores, site_files
+from bflnode.node.models.lost_records import unscored_reason
+from bflnode.node.models.personal_models import personal_memory
+from bflnode.node.models.postponement import is_postponed
+from bflnode.node.models.results import result_cautions
+from bflnode.node.models.served_task import has_stopped_training, was_cancelled
+from bflnode.node.models.step_counts import with_steps
+from bflnode.node.models.verdicts import final_verdict, previous_score, running_verdict
+from bflnode.node.privacy.dataset_choices import recorded_choice
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import UsedData
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
-from bflnode.node.privacy.outputs._image_advice import POLARITY_ADVICE, holds_images
-from bflnode.node.privacy.outputs._open_findings import open_findings
-from bflnode.node.privacy.outputs.final_scores import FinalScores, Outcome, SiteFiles, SiteTask, load_scores, site_files
-from bflnode.node.privacy.outputs.label_warnings import label_warning
-from bflnode.node.privacy.outputs.lost_records import unscored_reason
-from bflnode.node.privacy.outputs.personal_models import personal_memory
-from bflnode.node.privacy.outputs.postponement import is_postponed
-from bflnode.node.privacy.outputs.step_counts import with_steps
-from bflnode.node.state._dataset_choices import recorded_choice
-from bflnode.node.state.journal import Journal
-from bflnode.node.state.results import result_cautions
-from bflnode.node.state.served_task import has_stopped_training, was_cancelled
-from bflnode.node.state.verdicts import final_verdict, previous_score, running_verdict
+from bflnode.node.reports.comparison_text import is_withheld
+from bflnode.node.reports.site_model_text import (
+    NEW_SPLIT_WARNING,
+    POSTPONED_BASELINE,
+    POSTPONED_PERSONALISATION,
+    choice_text,
+    class_labels,
+    mean_warning,
+    poor_fit,
+    previous_warning,
+)
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import StorageError
@@ -421,8 +420,8 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask, journal:
         site["warnings"].append(NEW_SPLIT_WARNING)
     if files.dataset and (choice := recorded_choice(store.ledger, task.id.hex(), files.dataset)):
         site["dataset_choice"] = choice
-        if choice["reason"] == _dataset_choice.FIRST_ALLOWED:
-            site["warnings"].append(_dataset_choice.choice_text(choice))
+        if choice["reason"] == dataset_choice.FIRST_ALLOWED:
+            site["warnings"].append(dataset_choice.choice_text(choice))
     return {**found, "cautions": [*found["cautions"], *site["cautions"]], "site": site}
 
 

@@ -22,17 +22,17 @@ from bflnode.node.api import chain_types
 from bflnode.node.api.errors import ParameterError
 from bflnode.node.api.member_types import ONLINE, MemberLine, Members, Outage, Pending
 from bflnode.node.api.wait_types import STEPS, Wait, progress_text
-from bflnode.node.clock import now_ms
+from bflnode.node.chain.participation import awaited_sites
 from bflnode.node.config.account_labels import account_label, with_names
-from bflnode.node.formatting import natural_order
 from bflnode.node.p2p.protection.bans import FOR_EVER_MS, Ban, BanError, check_target
-from bflnode.node.runtime.connectivity import OutageRisk, Topology, outage_risk
-from bflnode.node.runtime.health import MAX_NAMED, Cause, Finding
-from bflnode.node.runtime.last_seen import Sighting, load_sightings
-from bflnode.node.state.participation import awaited_sites
+from bflnode.node.runtime.health.connectivity import OutageRisk, Topology, outage_risk
+from bflnode.node.runtime.health.findings import MAX_NAMED, Cause, Finding
+from bflnode.node.runtime.health.last_seen import Sighting, load_sightings
+from bflnode.node.support.clock import now_ms
+from bflnode.node.support.formatting import natural_order
 
+from .chain_queries import ChainQueries
 from .decisions import decisions
-from .inspector import ChainQueries
 from .tasks import Roster
 from .validators import validators_away
 
@@ -218,7 +218,7 @@ def _arrivals(state: StateReader) -> Iterator[tuple[str, Pending]]:
 
 def _unsigned_decisions(inspector: ChainQueries) -> Iterator[tuple[str, Pending]]:
     """The voters whose approval has not reached this home. A draft without a signature has not left it."""
-    from bflnode.node.stewardship.pending_decisions import stored_decisions
+    from bflnode.node.membership.decisions.pending import stored_decisions
 
     home = inspector.sources.home
     if home is None or not (home.decisions.exists() or home.sent_decisions.exists()):

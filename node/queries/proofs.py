@@ -35,13 +35,13 @@ from bflnode.consensus.state.tables import ACCOUNTS, SETTLED, TASKS, Validators,
 from bflnode.consensus.state.tree import StateTree
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import InspectionError, ParameterError
-from bflnode.node.formatting import hex_digits
 from bflnode.node.privacy.disclosure.proof_contents import proof_contents
+from bflnode.node.support.formatting import hex_digits
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError
 
 from .analyses import locate_analysis, stored_files
-from .inspector import ChainQueries
+from .chain_queries import ChainQueries
 
 
 @dataclass(frozen=True, slots=True)

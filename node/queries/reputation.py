@@ -23,9 +23,9 @@ from bflnode.consensus.economy.reputation_history import NotedTask, noted_tasks,
 from bflnode.consensus.economy.scheduling import requester_of
 from bflnode.consensus.state.task_tables import MAX_GOOD, REPUTATIONS, ReputationEntry
 from bflnode.node.api import learning_types
-from bflnode.node.state._task_reputation import bar_of, neutral_reason, replayed_tasks, score_of
+from bflnode.node.chain.task_reputation import bar_of, neutral_reason, replayed_tasks, score_of
 
-from .inspector import ChainQueries
+from .chain_queries import ChainQueries
 
 
 def reputation(inspector: ChainQueries, account: str = "", requester: str = "") -> learning_types.Reputation:

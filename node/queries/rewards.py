@@ -32,16 +32,15 @@ from bflnode.consensus.rounds.screening.verdicts import LEFT_OUT
 from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, current_rules, settled_key
 from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
 from bflnode.consensus.state.tree import StateReader
+from bflnode.node.api.bars import BAR_EFFECT, Bar, bar_reason
 from bflnode.node.api.learning_types import ClientReward, ContributionPayout, Place, Reward, Rewards, RewardTransactions
-from bflnode.node.formatting import listed, plain_tokens
-from bflnode.node.reports._bars import BAR_EFFECT, Bar, bar_reason
-from bflnode.node.state._round_findings import round_findings
-from bflnode.node.state._site_findings import SiteFinding, by_site, predicate
-from bflnode.node.state._task_reputation import task_bar
+from bflnode.node.chain.task_reputation import task_bar
+from bflnode.node.findings.record import SiteFinding, by_site, predicate
+from bflnode.node.findings.screening import round_findings
+from bflnode.node.support.formatting import listed, plain_tokens
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.chain_store import ChainStore
 
-from ._valuation import contribution_derivation
 from .contribution import (
     clipping_sentences,
     contribution_json,
@@ -50,6 +49,7 @@ from .contribution import (
     reputation_sentences,
     summarise_contribution,
 )
+from .shapley import contribution_derivation
 from .task_remarks import (
     NO_STATE,
     REPEATED_AS_COPY,

@@ -41,17 +41,17 @@ from bflnode.node.api.chain_types import RoundProgress, RunningRoundLine
 from bflnode.node.api.named_metrics import STAGES, TRAINING
 from bflnode.node.api.task_kinds import analysis_key
 from bflnode.node.api.wait_types import Download, Wait
-from bflnode.node.formatting import listed, short
+from bflnode.node.chain.task_reputation import task_bars
+from bflnode.node.findings.screening import round_findings, spoilt_cause
+from bflnode.node.findings.screening_text import label_report_text
+from bflnode.node.journal import RoundEntry
 from bflnode.node.privacy.guarantee import epsilons_told
-from bflnode.node.state._round_findings import round_findings, spoilt_cause
-from bflnode.node.state._task_reputation import task_bars
-from bflnode.node.state.journal import RoundEntry
-from bflnode.node.state.screening_text import label_report_text
+from bflnode.node.support.formatting import listed, short
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError
 
-from ._cluster_evidence import tied_centroids
+from .cluster_evidence import tied_centroids
 from .rewards import REASONS, pay_text, round_status
 from .sum_tasks import SPOILT, strategy_text
 from .task_remarks import NO_STATE, UNCHANGED, lone_cluster_sentence, lone_positions, round_remarks, screening_sentences

@@ -29,21 +29,14 @@ from bflnode.consensus.state.archive import registrations
 from bflnode.consensus.state.membership import current_key, governance, is_removed, lineage
 from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, all_tasks, current_rules, settled_key
 from bflnode.consensus.state.tree import StateReader, StateTree
+from bflnode.node.chain.former_keys import former_keys
+from bflnode.node.chain.model_sources import may_have_trained, model_sources, possible_sources, uses_initial_model
 from bflnode.node.config.account_labels import account_label
 from bflnode.node.config.home import Home
-from bflnode.node.formatting import listed
-from bflnode.node.runtime.member_names import founder_names
-from bflnode.node.state._round_findings import round_findings, spoilt_cause, task_warnings
-from bflnode.node.state._site_findings import (
-    SiteFinding,
-    by_site,
-    history_text,
-    left_out_rounds,
-    predicate,
-    rounds_text,
-)
-from bflnode.node.state.former_keys import former_keys
-from bflnode.node.state.model_sources import may_have_trained, model_sources, possible_sources, uses_initial_model
+from bflnode.node.findings.record import SiteFinding, by_site, history_text, left_out_rounds, predicate, rounds_text
+from bflnode.node.findings.screening import round_findings, spoilt_cause, task_warnings
+from bflnode.node.membership.member_names import founder_names
+from bflnode.node.support.formatting import listed
 from bflnode.node.task_profile import profile_of
 
 NO_STATE = StateTree()

@@ -49,22 +49,22 @@ from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.attendance_types import Attendance, SiteCounts, start_text
 from bflnode.node.api.task_kinds import analysis_key, consequences, kind_keys
-from bflnode.node.clock import now_ms
-from bflnode.node.config.home import Home
-from bflnode.node.formatting import moment, plain_tokens
-from bflnode.node.privacy.disclosure.on_chain import held_by_result_proof, kept_on_chain
-from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
-from bflnode.node.runtime.last_seen import load_sightings
-from bflnode.node.runtime.member_names import founders_of
-from bflnode.node.state._round_findings import spoilt_cause, task_warnings
-from bflnode.node.state.journal import RoundEntry
-from bflnode.node.state.outdated_tasks import is_stranded, outdated_reason
-from bflnode.node.state.participation import (
+from bflnode.node.chain.outdated_tasks import is_stranded, outdated_reason
+from bflnode.node.chain.participation import (
     awaited_sites,
     awaits_validation_key,
     registration_refusal,
     void_round_cause,
 )
+from bflnode.node.config.home import Home
+from bflnode.node.findings.screening import spoilt_cause, task_warnings
+from bflnode.node.journal import RoundEntry
+from bflnode.node.membership.member_names import founders_of
+from bflnode.node.privacy.disclosure.on_chain import held_by_result_proof, kept_on_chain
+from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
+from bflnode.node.runtime.health.last_seen import load_sightings
+from bflnode.node.support.clock import now_ms
+from bflnode.node.support.formatting import moment, plain_tokens
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 

@@ -14,7 +14,7 @@ from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api import chain_types
 from bflnode.node.api.round_view import BlockRound, RoundView
 from bflnode.node.audit.account_history import AccountHistory
-from bflnode.node.formatting import short
+from bflnode.node.support.formatting import short
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.task_archives import MissingArchiveError
 

@@ -1,7 +1,7 @@
 """What a chain's edition is, and which validators could follow a later one, as JSON-ready values.
 
 What belongs here: formatting. The rule is in `bflnode.consensus.governance.upgrade`, approvals are
-`bflnode.node.state.upgrades`'.
+`bflnode.node.membership.decisions.upgrades`'.
 """
 
 from collections.abc import Mapping
@@ -14,7 +14,7 @@ from bflnode.consensus.state.membership import voting_members
 from bflnode.consensus.state.tables import current_edition, current_validators
 from bflnode.node.api import chain_types
 
-from .inspector import ChainQueries
+from .chain_queries import ChainQueries
 
 if TYPE_CHECKING:
     from bflnode.node.runtime.node import Node

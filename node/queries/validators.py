@@ -22,7 +22,7 @@ from bflnode.consensus.state.tables import (
 from bflnode.consensus.state.tree import StateReader
 from bflnode.consensus.validators.staking import validator_status
 from bflnode.node.api import chain_types
-from bflnode.node.runtime.standing_advice import advice
+from bflnode.node.runtime.health.standing_advice import advice
 from bflnode.storage.chain_store import ChainStore
 
 AWAY_MS = 60_000

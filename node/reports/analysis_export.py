@@ -4,11 +4,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from bflnode.fl.analyses.results import Findings
+from bflnode.node.support.result_table import Record, ResultTable, flat_record, plain_table
 
 from .analysis_tables import title
 from .cautions import cautions_for
 from .naming import by_stem
-from .result_table import Record, ResultTable, flat_record, plain_table
 from .result_text import curve_label
 from .sections import Section, report_sections
 

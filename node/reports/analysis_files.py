@@ -4,10 +4,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from bflnode.fl.analyses.results import Findings
+from bflnode.node.support.result_table import ResultTable
 from bflnode.storage.durable import atomic_file
 
 from .analysis_export import export_tables
-from .result_table import ResultTable
 from .sections import report_sections
 
 MEDIA_TYPES = {".csv": "text/csv; charset=utf-8", ".svg": "image/svg+xml"}

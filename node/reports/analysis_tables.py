@@ -5,10 +5,10 @@ from dataclasses import replace
 
 from bflnode.fl.analyses.results import Bin, Coefficient, Curve, Findings, JointTest, Variable
 from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS, AnalysisKind
+from bflnode.node.support.result_table import Record, ResultTable, flat_record
 
 from . import noisy_tables
 from .cautions import notes_of
-from .result_table import Record, ResultTable, flat_record
 from .result_text import curve_label, effect_texts, number_text, p_text
 from .study_tables import study_tables
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cache
 from html import escape
 
-from bflnode.node.formatting import printable
+from bflnode.node.support.formatting import printable
 
 FONT_SIZE, SMALL_SIZE, TITLE_SIZE = 12, 10, 13
 LINE_HEIGHT = 15

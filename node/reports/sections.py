@@ -6,13 +6,13 @@ from typing import Any
 
 from bflnode.fl.analyses.notes import Note, note
 from bflnode.fl.analyses.results import Findings
+from bflnode.node.support.result_table import ResultTable, flat_record, plain_table
 
 from . import analysis_plots
 from .analysis_plots import Figure
 from .analysis_tables import result_tables, summary, survival_table, title
 from .cautions import cautions_for, notes_of, subgroup_cautions
 from .naming import members
-from .result_table import ResultTable, flat_record, plain_table
 from .study_tables import plan_tables
 
 _NO_GROUPS = "Curves by group need a categorical column with few levels, and enough events in each."

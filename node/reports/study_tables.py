@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Sequence
 
 from bflnode.fl.analyses.results import BalanceTable, Comparison, Curve, Findings, GroupTable, Variable
+from bflnode.node.support.result_table import Record, ResultTable, flat_record
 
-from .result_table import Record, ResultTable, flat_record
 from .result_text import curve_label, effect_texts, number_text, p_text
 
 _SUPPRESSED = "suppressed"

@@ -5,10 +5,10 @@ from dataclasses import replace
 from html import escape
 
 from bflnode.fl.analyses.results import Findings
-from bflnode.node.formatting import printable
+from bflnode.node.support.formatting import printable
+from bflnode.node.support.result_table import ResultTable
 
 from .cautions import cautions_for
-from .result_table import ResultTable
 from .sections import Section, report_sections
 
 

@@ -19,9 +19,9 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from bflnode.node.api.errors import FORBIDDEN
 from bflnode.node.api.token import TOKEN, TOKEN_HEADER, TOKEN_VARIABLE
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.pages.forms import USER
-from bflnode.node.pages.site import Pages
-from bflnode.node.stewardship.waiting import INBOX_PATH
+from bflnode.node.dashboard.forms import USER
+from bflnode.node.dashboard.public_pages import Pages
+from bflnode.node.queries.awaiting_owner import INBOX_PATH
 from bflnode.storage.durable import write_durably
 
 from .logins import Logins

@@ -9,9 +9,9 @@ from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.lightclient.proof_file import MAX_PROOF_FILE_BYTES, analysis_files
 from bflnode.node.api.analysis_types import AnalysisInfo
+from bflnode.node.chain.file_access import withholding_reason
 from bflnode.node.queries.analyses import stored_analysis
 from bflnode.node.runtime.node import Node
-from bflnode.node.state.file_access import withholding_reason
 
 
 async def fetched_analysis(

@@ -16,10 +16,10 @@ from starlette.responses import Response
 
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.settings import Dashboard
-from bflnode.node.pages.forms import USER, FormError, User, read_fields
-from bflnode.node.pages.site import Pages, redirect
-from bflnode.node.stewardship.login_links import redeem_code
-from bflnode.node.stewardship.waiting import INBOX_PATH
+from bflnode.node.dashboard.forms import USER, FormError, User, read_fields
+from bflnode.node.dashboard.login_links import redeem_code
+from bflnode.node.dashboard.public_pages import Pages, redirect
+from bflnode.node.queries.awaiting_owner import INBOX_PATH
 
 Handler = Callable[[Request], Awaitable[Response]]
 

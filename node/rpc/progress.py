@@ -6,10 +6,10 @@ from bflnode.consensus.chain.task import LearningRound, Phase, Task, TaskStatus
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.state.tables import TASKS, round_of
 from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, JobProgress, TaskProgress
+from bflnode.node.chain.participation import awaits_validation_key
 from bflnode.node.runtime.node import Node
-from bflnode.node.state.participation import awaits_validation_key
 from bflnode.node.task_profile import profile_of
-from bflnode.node.workers.trainer import WorkerStatus
+from bflnode.node.workers.handle import WorkerStatus
 
 _PHASES = {
     Phase.COMMIT: "training",

@@ -15,11 +15,11 @@ from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.errors import ForbiddenError
 from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, TaskProgress
+from bflnode.node.chain.file_access import is_public_file, pooled_models
+from bflnode.node.journal import Journal, RoundEntry
+from bflnode.node.queries.chain_queries import ChainQueries
 from bflnode.node.queries.dispatch import INSPECTIONS
-from bflnode.node.queries.inspector import ChainQueries
 from bflnode.node.runtime.node import Node
-from bflnode.node.state.file_access import is_public_file, pooled_models
-from bflnode.node.state.journal import Journal, RoundEntry
 from bflnode.node.task_profile import profile_of
 
 from .access import TOKEN_ADVICE

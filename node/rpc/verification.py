@@ -9,7 +9,7 @@ import trio
 from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.node.api import chain_types
 from bflnode.node.runtime.node import Node
-from bflnode.node.sync.exchange import BlobExchange
+from bflnode.node.sync.blob_exchange import BlobExchange
 from bflnode.node.sync.snapshots import base_state
 from bflnode.storage.blob_store import BlobStore
 

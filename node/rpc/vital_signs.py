@@ -24,8 +24,8 @@ from bflnode.consensus.validators.staking import ValidatorStatus, validator_stat
 from bflnode.node.config.memory import memory_limits
 from bflnode.node.duties.failures import is_enrolled, is_learning
 from bflnode.node.queries.validators import validators_away
-from bflnode.node.runtime.duty_health import was_expelled
-from bflnode.node.runtime.health import OWNER_ONLY, Cause, missing_stake
+from bflnode.node.runtime.health.duty_health import was_expelled
+from bflnode.node.runtime.health.findings import OWNER_ONLY, Cause, missing_stake
 from bflnode.storage.errors import free_bytes
 
 if TYPE_CHECKING:

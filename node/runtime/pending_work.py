@@ -5,19 +5,19 @@ from dataclasses import dataclass
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.node.api.pending.work import BASELINE, PERSONALISATION, ROUNDS, work_item
-from bflnode.node.api.site_model_text import POSTPONED_WORK
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
 from bflnode.node.api.wait_types import WorkItem
+from bflnode.node.chain.live import Chain
+from bflnode.node.chain.task_history import recent_tasks
 from bflnode.node.config.home import Home
 from bflnode.node.duties.baseline_schedule import BaselineSchedule
 from bflnode.node.duties.final_scoring import FinalScorer
 from bflnode.node.duties.scoring import Scorer
-from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
-from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending, load_pending
-from bflnode.node.privacy.outputs.postponement import is_postponed
-from bflnode.node.state.chain import Chain
-from bflnode.node.state.served_task import has_stopped_training
-from bflnode.node.state.task_history import recent_tasks
+from bflnode.node.models.pending_baselines import pending_rounds
+from bflnode.node.models.pending_personalisation import awaited_pending, load_pending
+from bflnode.node.models.postponement import is_postponed
+from bflnode.node.models.served_task import has_stopped_training
+from bflnode.node.reports.site_model_text import POSTPONED_WORK
 
 
 @dataclass(frozen=True, slots=True)

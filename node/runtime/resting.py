@@ -6,11 +6,11 @@ from collections.abc import Callable
 import trio
 
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.node.state.chain import Chain
+from bflnode.node.chain.live import Chain
 from bflnode.node.task_profile import profile_of
+from bflnode.node.workers.handle import WorkerError, WorkerHandle
+from bflnode.node.workers.jobs import WarmUpJob
 from bflnode.node.workers.pool import WorkerPool
-from bflnode.node.workers.trainer import WorkerError, WorkerHandle
-from bflnode.node.workers.worker_protocol import WarmUpJob
 
 _log = logging.getLogger(__name__)
 

@@ -11,13 +11,13 @@ from math import inf
 import trio
 
 from bflnode.consensus.codec.types import BlobId
-from bflnode.node.state.kept_files import KeptFile, KeptFiles, missing_text
+from bflnode.node.models.kept_files import KeptFile, KeptFiles, missing_text
 from bflnode.node.sync.result_fetcher import ResultFetcher
 from bflnode.storage.blob_files import Version
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError, StorageError
 
-from .health import Cause, Finding
+from .health.findings import Cause, Finding
 
 _log = logging.getLogger(__name__)
 

@@ -8,11 +8,11 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.formulas.terms import PlanError
 from bflnode.fl.models.model_file import ModelFileError
 from bflnode.fl.recipes.installation import RecipeError
+from bflnode.node.actions.errors import NodeStoppedError, OperationError
 from bflnode.node.api.errors import QuestionError, UnreachableError
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import TomlFileError
 from bflnode.node.keys.signer_messages import SignerError
-from bflnode.node.operations.errors import NodeStoppedError, OperationError
 from bflnode.node.reports.analysis_plots import FigureError
 from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.testnets.processes import TestnetError

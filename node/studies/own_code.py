@@ -10,10 +10,10 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
+from .capture.live_state import library_patches, preserved
+from .capture.recipe_source import HOOKS, WrittenRecipe, class_list, write_recipe
+from .capture.recipe_values import is_a, is_equal
 from .errors import SettingsError
-from .live_state import library_patches, preserved
-from .recipe_source import HOOKS, WrittenRecipe, class_list, write_recipe
-from .recipe_values import is_a, is_equal
 
 _LOOP_FUNCTIONS = ("train", "get_weights", "set_weights")
 

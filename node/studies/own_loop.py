@@ -13,7 +13,7 @@ from bflnode.fl.recipes.own_loop import LoopTrial, try_loop
 from bflnode.fl.recipes.source_text import source_text
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.config.home import Home
-from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.recipe_task import RecipeSite
 from bflnode.node.tasks.task_file import TaskSettings

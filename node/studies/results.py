@@ -11,7 +11,6 @@ from bflnode.fl.analyses.regressions import inference
 from bflnode.fl.analyses.regressions.inference import Estimate, InferenceError
 from bflnode.fl.analyses.results import INTERCEPT, Findings, JointTest, add_notes, analysis_label, combined
 from bflnode.node.config.home import expanded
-from bflnode.node.formatting import printable
 from bflnode.node.reports import analysis_plots
 from bflnode.node.reports.analysis_export import export_tables
 from bflnode.node.reports.analysis_files import result_files, write_files
@@ -19,9 +18,10 @@ from bflnode.node.reports.analysis_plots import Figure
 from bflnode.node.reports.analysis_tables import RATIOS, title
 from bflnode.node.reports.cautions import notes_of
 from bflnode.node.reports.naming import members
-from bflnode.node.reports.result_table import ResultTable
 from bflnode.node.reports.sections import report_sections
 from bflnode.node.reports.summary import Summary
+from bflnode.node.support.formatting import printable
+from bflnode.node.support.result_table import ResultTable
 
 from .errors import AnalysisFailed, StudyError, translated
 

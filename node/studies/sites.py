@@ -19,9 +19,9 @@ from bflnode.node.config.home import Home
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.testnets.site_data import Data, SiteDatasets
 
+from .capture.recipe_values import is_equal
 from .errors import SettingsError
 from .own_code import LoaderCollate
-from .recipe_values import is_equal
 from .task import PublishedTask, Report
 
 

@@ -12,21 +12,21 @@ from bflnode.fl.formulas.plans.building import build_plan
 from bflnode.fl.formulas.plans.keys import ANALYSIS_KEYS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
+from bflnode.node.actions.schema_version import with_home_version
+from bflnode.node.actions.task_defaults import DEFAULT_REWARD, default_dictionary
 from bflnode.node.config.default_home import DEFAULT_HOME
 from bflnode.node.config.home import Home, expanded
-from bflnode.node.data.recipes import shared_trials
-from bflnode.node.operations.schema_version import with_home_version
-from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary
+from bflnode.node.ingest.recipes import shared_trials
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
+from bflnode.node.support.wait_notices import print_to_stderr
 from bflnode.node.tasks.task_file import merge_settings, setting_schemas
-from bflnode.node.wait_notices import print_to_stderr
 
-from ._retraining import retraining_request
 from .errors import SettingsError, StudyError, translated
 from .own_code import CODE_KEYS, KEY_ADVICE, RECIPE_FUNCTIONS, SPELLINGS
 from .publication import Quote, Request
 from .repeats.training_identity import with_identity
+from .retraining import retraining_request
 from .sites import Sites
 from .task import AnalysisTask, Report
 from .task_references import TaskReferences

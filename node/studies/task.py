@@ -6,6 +6,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import TypeVar
 
+from bflnode.node.actions.publishing.publish import cancel_task
+from bflnode.node.actions.waiting import PhaseLines, Reconnection
 from bflnode.node.api.attendance_types import absence_groups
 from bflnode.node.api.errors import UnreachableError
 from bflnode.node.api.learning_types import ENDED, Task, TaskLine
@@ -13,13 +15,11 @@ from bflnode.node.api.wait_types import phase_text
 from bflnode.node.config.account_labels import named_account
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
-from bflnode.node.formatting import printable, task_title
-from bflnode.node.operations.publishing import cancel_task
-from bflnode.node.operations.waiting import PhaseLines, Reconnection
 from bflnode.node.privacy.disclosure.objections import own_objections
 from bflnode.node.privacy.disclosure.on_chain import chain_notice
 from bflnode.node.queries.reader import Reader, open_reader
-from bflnode.node.wait_notices import FIRST_LINE_S, RECONNECT_S
+from bflnode.node.support.formatting import printable, task_title
+from bflnode.node.support.wait_notices import FIRST_LINE_S, RECONNECT_S
 
 from .errors import AnalysisFailed, PublicationError, StudyError, translated
 from .results import Results, require_success

@@ -12,11 +12,12 @@ from typing import Any, Self
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.home import Home, expanded
-from bflnode.node.founding.sites import sites_in
+from bflnode.node.membership.founding.sites import sites_in
+from bflnode.node.support.wait_notices import print_to_stderr
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.testnets import folder, processes
-from bflnode.node.testnets._dataset_choice import recipe_dataset
 from bflnode.node.testnets.consortium import approve_code, approve_task, make_consortium
+from bflnode.node.testnets.dataset_choice import recipe_dataset
 from bflnode.node.testnets.one_dataset import trial_folder
 from bflnode.node.testnets.recipe_failures import training_failure
 from bflnode.node.testnets.run import launched
@@ -29,11 +30,10 @@ from bflnode.node.testnets.site_data import (
     read_sites,
     with_outcome,
 )
-from bflnode.node.wait_notices import print_to_stderr
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.home_lock import running_pid
 
-from ._class_numbers import class_number_notes
+from .class_numbers import class_number_notes
 from .delivery import await_baselines
 from .errors import SettingsError, StudyError, translated
 from .sites import SiteLoaders, Sites

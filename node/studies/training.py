@@ -13,33 +13,28 @@ from typing import TYPE_CHECKING
 
 from bflnode.fl.data.class_rates import GivenRates
 from bflnode.fl.models.model_file import digest_without_status
-from bflnode.node.api._private_findings import private_finding_texts
+from bflnode.node.actions.prediction.local_models import HomeWork, evaluation_failure, recipe_cautions, task_records
+from bflnode.node.actions.prediction.results import download_progress
+from bflnode.node.actions.waiting import PhaseLines
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import JournalEntry, Task, TaskLine
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.pending.inferred_work import lacks_baseline, last_entry
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
 from bflnode.node.api.pending.work import FEDERATED_WORK
+from bflnode.node.api.private_findings import private_finding_texts
 from bflnode.node.api.selection_types import BEST
-from bflnode.node.api.site_scores import awaits_baseline, common_next_step, site_warnings, steps_cautions
 from bflnode.node.api.task_names import namesakes_of
 from bflnode.node.config.account_labels import with_names
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.formatting import printable
-from bflnode.node.operations.local_models import (
-    HomeWork,
-    evaluation_failure,
-    recipe_cautions,
-    task_records,
-)
-from bflnode.node.operations.results import download_progress
-from bflnode.node.operations.waiting import PhaseLines
 from bflnode.node.queries.reader import Reader, open_reader
-from bflnode.node.reports.result_table import ResultTable
+from bflnode.node.reports.site_scores import awaits_baseline, common_next_step, site_warnings, steps_cautions
+from bflnode.node.support.formatting import printable
+from bflnode.node.support.result_table import ResultTable
+from bflnode.node.support.wait_notices import FIRST_LINE_S
 from bflnode.node.task_profile import task_profile
-from bflnode.node.wait_notices import FIRST_LINE_S
 from bflnode.storage.durable import atomic_file
 
 from .delivery import Delivery, await_baselines, final_scores, unscored_reasons

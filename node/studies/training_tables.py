@@ -7,13 +7,16 @@ from statistics import fmean
 from typing import Any
 
 from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE
-from bflnode.node.api._verdict_headline import verdict_headline
-from bflnode.node.api.comparison_text import steps_text, verdict_text
 from bflnode.node.api.learning_types import JournalEntry, Timeline
 from bflnode.node.api.named_metrics import format_metric
-from bflnode.node.api.site_model_text import baseline_text, previous_text
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
-from bflnode.node.api.site_scores import (
+from bflnode.node.api.statement import statement_table
+from bflnode.node.config.account_labels import account_label
+from bflnode.node.models.result_groups import split_names
+from bflnode.node.queries.reader import Reader
+from bflnode.node.reports.comparison_text import steps_text, verdict_headline, verdict_text
+from bflnode.node.reports.site_model_text import baseline_text, previous_text
+from bflnode.node.reports.site_scores import (
     common_next_step,
     mean_metric,
     model_label,
@@ -21,12 +24,8 @@ from bflnode.node.api.site_scores import (
     scores_by_model,
     site_warnings,
 )
-from bflnode.node.config.account_labels import account_label
-from bflnode.node.formatting import listed, natural_order
-from bflnode.node.queries.reader import Reader
-from bflnode.node.reports.result_table import ResultTable, plain_table
-from bflnode.node.reports.statement import statement_table
-from bflnode.node.state._group_names import split_names
+from bflnode.node.support.formatting import listed, natural_order
+from bflnode.node.support.result_table import ResultTable, plain_table
 
 from .errors import StudyError
 

@@ -15,12 +15,12 @@ from bflnode.consensus.codec.types import AccountId, ChainId
 from bflnode.consensus.state.tables import current_validators, previous_validators
 from bflnode.consensus.tendermint.messages import ConsensusStatus, Step
 from bflnode.node.bft.driver import ConsensusDriver, FinalBlockReceived
+from bflnode.node.chain.live import Chain
 from bflnode.node.p2p.messages import MAX_GOSSIP_BYTES, STATUS, FinalBlock, blocks_topic
 from bflnode.node.p2p.network import Network, PeerId
 from bflnode.node.p2p.peers import Peers
-from bflnode.node.state.chain import Chain
 
-from .synchroniser import BlockSync
+from .block_sync import BlockSync
 
 MAX_FINALS = 8
 """Final blocks that wait to be gossiped: later ones make them superfluous."""

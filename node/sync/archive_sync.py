@@ -25,6 +25,8 @@ from bflnode.consensus.state.tables import TASKS
 from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.formulas.plan import MAX_PLAN_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
+from bflnode.node.chain.live import Chain
+from bflnode.node.chain.task_history import TaskHistory
 from bflnode.node.p2p.messages import (
     ARCHIVES,
     MAX_ARCHIVE_PAGE_BYTES,
@@ -34,13 +36,11 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportError
 from bflnode.node.p2p.peers import Peers
-from bflnode.node.state.chain import Chain
-from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import QuotaError
 
-from .exchange import BlobExchange
+from .blob_exchange import BlobExchange
 
 _log = logging.getLogger(__name__)
 

@@ -39,7 +39,7 @@ from bflnode.node.p2p.relays import REDUNDANCY
 from bflnode.node.p2p.transport.rate_limits import Rate, RateLimits
 from bflnode.storage.blob_store import BlobStore
 
-from .exchange import MAX_REQUEST_BYTES, BlobExchange
+from .blob_exchange import MAX_REQUEST_BYTES, BlobExchange
 
 _log = logging.getLogger(__name__)
 

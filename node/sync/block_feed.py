@@ -9,6 +9,7 @@ from bflnode.consensus.chain.block import Block, BlockCommit
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.state.tables import current_validators, previous_validators
 from bflnode.consensus.tendermint.machine import Machine
+from bflnode.node.chain.live import Chain
 from bflnode.node.p2p.messages import (
     FINALS,
     MAX_ADDRESSES,
@@ -20,7 +21,6 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import Network, PeerId
 from bflnode.node.p2p.peers import Peers
-from bflnode.node.state.chain import Chain
 
 
 class BlockFeed:

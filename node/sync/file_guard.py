@@ -12,11 +12,11 @@ from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.state.membership import is_removed
 from bflnode.consensus.state.tables import current_validators
 from bflnode.consensus.state.tree import StateReader
+from bflnode.node.chain.file_uses import FileUse, all_uses, is_foreign, may_have, recent_uses
+from bflnode.node.chain.live import Chain
 from bflnode.node.p2p.messages import MANIFESTS, ManifestRequest
 from bflnode.node.p2p.network import Network, TransportError
 from bflnode.node.p2p.peers import Peers
-from bflnode.node.state.chain import Chain
-from bflnode.node.state.file_uses import FileUse, all_uses, is_foreign, may_have, recent_uses
 
 MAX_VERDICTS = 4096
 """Verdicts that are remembered: 16 files for each of 256 sites. All chunks of a download share one."""

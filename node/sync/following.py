@@ -20,6 +20,7 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.state.tables import current_validators
 from bflnode.node.bft.driver import ConsensusDriver
+from bflnode.node.chain.live import Chain
 from bflnode.node.p2p.address_book import MAX_HEARSAY, MAX_PROVEN
 from bflnode.node.p2p.messages import (
     FOLLOW,
@@ -36,11 +37,10 @@ from bflnode.node.p2p.network import Network, PeerId, TransportError
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.p2p.protection.peer_slots import PeerPriority
 from bflnode.node.p2p.relays import Relays
-from bflnode.node.state.chain import Chain
 
 from .block_feed import BlockFeed
+from .block_sync import BlockSync
 from .sources import SOURCES, Sources, Timing
-from .synchroniser import BlockSync
 
 _log = logging.getLogger(__name__)
 

@@ -21,12 +21,12 @@ from bflnode.consensus.state.task_tables import OPEN_TASKS
 from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
-from bflnode.node.state.chain import Chain
-from bflnode.node.state.file_access import public_files
+from bflnode.node.chain.file_access import public_files
+from bflnode.node.chain.live import Chain
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.errors import QuotaError
 
-from .exchange import BlobExchange
+from .blob_exchange import BlobExchange
 
 _log = logging.getLogger(__name__)
 

@@ -12,10 +12,10 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, Signature
 from bflnode.consensus.state.membership import is_members_only, is_removed, is_served
 from bflnode.consensus.state.tables import ACCOUNTS
+from bflnode.node.chain.live import Chain
 from bflnode.node.p2p.messages import MEMBERSHIP, MembershipRequest
 from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportError
 from bflnode.node.p2p.peers import HELLO_TIMEOUT_S, Peers
-from bflnode.node.state.chain import Chain
 
 from .file_guard import FileGuard
 

@@ -28,10 +28,9 @@ from bflnode.consensus.codec.types import BlobId, BlockId
 from bflnode.consensus.lightclient.verifier import Clock, LightChain, Trust, trusting_period_ms, verify_light_chain
 from bflnode.consensus.state.snapshot import Snapshot, parse_snapshot, read_state, verify_file, verify_snapshot
 from bflnode.consensus.state.tree import StateTree
-from bflnode.node.clock import now_ms
+from bflnode.node.chain.stored import has_store, open_store
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration
-from bflnode.node.formatting import hex_digits
 from bflnode.node.p2p.messages import (
     ABOUT,
     HELLO,
@@ -56,13 +55,14 @@ from bflnode.node.p2p.protection.peer_slots import PeerPriority
 from bflnode.node.p2p.transport.late_nursery import LateNursery
 from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.p2p.transport.tunnel import usable_proxy
-from bflnode.node.state.stored_chain import has_store, open_store
+from bflnode.node.support.clock import now_ms
+from bflnode.node.support.formatting import hex_digits
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore, from_os_error
 from bflnode.storage.home_lock import HomeLock
 from bflnode.storage.snapshot_store import SnapshotStore
 
-from .exchange import BlobExchange
+from .blob_exchange import BlobExchange
 from .peer_access import present_credential
 
 _log = logging.getLogger(__name__)

@@ -31,13 +31,13 @@ from bflnode.consensus.state.tables import SETTLED, TASKS, all_tasks
 from bflnode.consensus.state.task_tables import VALUATIONS, Stage
 from bflnode.consensus.state.tree import StateReader, StateTree
 from bflnode.node.api.analysis_types import AnalysisInfo
-from bflnode.node.audit._fault_text import fault_text
+from bflnode.node.audit.fault_text import fault_text
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Storage
-from bflnode.node.state._round_findings import spoilt_cause
-from bflnode.node.state.journal import Journal
-from bflnode.node.state.retention import Retention
+from bflnode.node.findings.screening import spoilt_cause
+from bflnode.node.journal import Journal
+from bflnode.node.models.retention import Retention
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore

@@ -11,28 +11,28 @@ from bflnode.consensus.chain.genesis import NO_ADMISSION_KEY, Genesis, GenesisAc
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.splitting import subkey
-from bflnode.node.clock import now_ms
-from bflnode.node.config._testnet_homes import making_testnet
+from bflnode.node.actions.waiting import WAIT_S
+from bflnode.node.chain.participation import NOT_NAMED
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError, make_home, write_seed
 from bflnode.node.config.settings import change_settings, initialise_settings, load_configuration
-from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.founding.first_member import MEMBER_TOKENS, VALIDATOR_STAKE
-from bflnode.node.founding.home_setup import HomeSetup, set_up_home
-from bflnode.node.operations.waiting import WAIT_S
+from bflnode.node.config.testnet_homes import making_testnet
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.membership.founding.first_member import MEMBER_TOKENS, VALIDATOR_STAKE
+from bflnode.node.membership.founding.home_setup import HomeSetup, set_up_home
+from bflnode.node.models.repeated_rows import mark_repeats_across
+from bflnode.node.owner.approval_plan import PROGRAM, ApprovalRequest, plan_approval
+from bflnode.node.owner.approvals import Choices, load_gate
+from bflnode.node.owner.importing import store_dataset
+from bflnode.node.owner.setup import genesis_context
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.outputs.repeated_rows import mark_repeats_across
-from bflnode.node.privacy.owner.importing import store_dataset
-from bflnode.node.privacy.owner.setup import genesis_context
+from bflnode.node.privacy.ledger import Approval
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state.participation import NOT_NAMED
-from bflnode.node.state.privacy_ledger import Approval
-from bflnode.node.stewardship._approval_plan import PROGRAM, ApprovalRequest, plan_approval
-from bflnode.node.stewardship.approvals import Choices, load_gate
+from bflnode.node.support.clock import now_ms
+from bflnode.node.support.wait_notices import Notify
 from bflnode.node.tasks.recipe_task import recipe_errors
-from bflnode.node.wait_notices import Notify
 
-from ._dataset_choice import settle_dataset
+from .dataset_choice import settle_dataset
 from .folder import Testnet, TestnetOptions, free_ports, nothing_half_made, save_testnet, warn_of_memory
 from .homes import local_parameters, node_settings, peer_address, share_names
 from .processes import TestnetError, poll

@@ -7,9 +7,9 @@ from typing import Any, TypeAlias
 
 from bflnode.consensus.codec.types import TOKEN, Amount
 from bflnode.fl.data.planted_groups import GROUPS
-from bflnode.node.formatting import listed, natural_order, percent, short
-from bflnode.node.reports._bars import bars_text
-from bflnode.node.reports.statement import statement_table
+from bflnode.node.api.bars import bars_text
+from bflnode.node.api.statement import statement_table
+from bflnode.node.support.formatting import listed, natural_order, percent, short
 from bflnode.node.tasks.task_file import DEFAULTS, MICRO, flatten
 
 from .folder import UPDATE_SCALE

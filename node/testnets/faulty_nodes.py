@@ -17,8 +17,8 @@ from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api import learning_types
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import change_settings
-from bflnode.node.state._round_findings import DISAGREES, LABELS, OPPOSED, STATISTICS, private_findings, round_findings
-from bflnode.node.state._site_findings import Severity, SiteFinding, predicate
+from bflnode.node.findings.record import Severity, SiteFinding, predicate
+from bflnode.node.findings.screening import DISAGREES, LABELS, OPPOSED, STATISTICS, private_findings, round_findings
 from bflnode.node.task_profile import profile_of
 
 from .earnings import earnings_of

@@ -17,22 +17,22 @@ from bflnode.fl.support.progress import Progress, silent
 from bflnode.node.config.account_names import Names, known_names, namesakes
 from bflnode.node.config.home import Home, HomeError, read_genesis, read_seed
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.data.datasets import FOLDER, TABLE, kind_of
-from bflnode.node.formatting import listed
-from bflnode.node.founding.first_member import check_member_name
-from bflnode.node.founding.home_setup import HomeSetup
-from bflnode.node.founding.initialisation import Initialised, NewHome, initialise
-from bflnode.node.founding.network_file import file_name_fault
-from bflnode.node.keys.private_files import exclusive_lock
+from bflnode.node.ingest.summary import FOLDER, TABLE, kind_of
+from bflnode.node.membership.founding.first_member import check_member_name
+from bflnode.node.membership.founding.home_setup import HomeSetup
+from bflnode.node.membership.founding.initialisation import Initialised, NewHome, initialise
+from bflnode.node.membership.founding.network_file import file_name_fault
+from bflnode.node.support.formatting import listed
+from bflnode.node.support.private_files import exclusive_lock
 from bflnode.node.task_profile import task_profile
 from bflnode.storage.durable import is_present
 from bflnode.storage.errors import disk_errors
 
-from ._reachable import invite_locally, limit_requesters
 from .demo import founders_in
 from .folder import Testnet, host_settings, load_testnet
 from .homes import peer_addresses, share_names, spare_shard
 from .models import approve_recipe
+from .reachable import invite_locally, limit_requesters
 
 
 def setup_from_testnet(testnet: Testnet) -> HomeSetup:

@@ -21,16 +21,16 @@ from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.recipes.process import interpreter
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, expanded
-from bflnode.node.data.datasets import summary
-from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.data.task_models import model_of
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.ingest.summary import summary
+from bflnode.node.support.wait_notices import Notify
+from bflnode.node.task_model import model_of
 from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.declared import Declared, declared_settings
 from bflnode.node.tasks.notes import task_notes
 from bflnode.node.tasks.publish import with_absolute_paths
 from bflnode.node.tasks.recipe_task import RecipeSite, RecipeStart, recipe_errors, start_recipe
 from bflnode.node.tasks.task_file import TaskSettings
-from bflnode.node.wait_notices import Notify
 from bflnode.storage.blob_store import BlobStore
 
 from .folder import TestnetOptions

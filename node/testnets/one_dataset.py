@@ -26,12 +26,12 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import schema_beside, schema_file_beside
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tables.views.roles import with_indicators
-from bflnode.node.config._testnet_homes import OWN_DATA
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place
-from bflnode.node.data.ingest import DataSource
-from bflnode.node.founding.network_file import TrialFile, read_agreement
-from bflnode.node.founding.sites import (
+from bflnode.node.config.testnet_homes import OWN_DATA
+from bflnode.node.ingest.source import DataSource
+from bflnode.node.ingest.summary import IMAGES, TABLE, kind_and_place
+from bflnode.node.membership.founding.network_file import TrialFile, read_agreement
+from bflnode.node.membership.founding.sites import (
     NETWORK_FILE,
     Site,
     SiteNetworkOptions,
@@ -40,16 +40,16 @@ from bflnode.node.founding.sites import (
     plain_name,
     stated_settings,
 )
+from bflnode.node.support.wait_notices import Notify
 from bflnode.node.tasks.inputs import drafted_intensity
 from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings
-from bflnode.node.wait_notices import Notify
 from bflnode.storage.durable import is_present
 
-from ._reachable import awaiting_guest
 from .folder import SampleCounts, Testnet, TestnetOptions, require_unused, save_testnet
 from .holdout.persons import read_with_persons, with_declared_units
 from .holdout.validation import hold_out, is_private, needs_hold_out
 from .models import refuse_code_on_one_table
+from .reachable import awaiting_guest
 from .sites import (
     checked_before_reading,
     found_testnet,

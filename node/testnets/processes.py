@@ -22,17 +22,17 @@ from bflnode.fl.support.dependencies import is_installed
 from bflnode.node.api.chain_types import Status
 from bflnode.node.api.errors import ElsewhereError, RpcError, UnreachableError
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.keys.private_files import close_to_others, warn_of_open_disks
 from bflnode.node.log_reading import log_tail
 from bflnode.node.queries.reader import RunningNode, client_at, find_node, find_running, open_reader
-from bflnode.node.workers._sockets import launcher_socket
+from bflnode.node.support.private_files import close_to_others, warn_of_open_disks
 from bflnode.node.workers.launcher_client import LauncherClient, start_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
+from bflnode.node.workers.sockets import launcher_socket
 from bflnode.storage.errors import StorageError
 from bflnode.storage.home_lock import running_pid
 from bflnode.storage.known_process import KnownProcess
 
-from ._ports import port_obstacle
+from .ports import port_obstacle
 
 if TYPE_CHECKING:
     from .folder import Testnet
@@ -191,7 +191,7 @@ def _end_started(started: Mapping[Path, int]) -> None:
 
 def _require_packages(home: Home) -> None:
     """Refuse to start nodes that could not train, and would wait until their task is cancelled."""
-    from bflnode.node.data.task_dependencies import training_obstacle
+    from bflnode.node.task_model import training_obstacle
 
     for task in () if is_installed("torch") else home.load_genesis().tasks:
         if obstacle := training_obstacle(task.specification, task.terms):

@@ -7,7 +7,7 @@ from pathlib import Path
 from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import Home
-from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.log_reading import LOG_TAIL_LINES
 from bflnode.node.queries.reader import client_at, open_reader
 from bflnode.storage.home_lock import running_pid

@@ -30,39 +30,39 @@ from bflnode.fl.scoring.evaluation import Means, means_of
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.scoring.verdict import Verdict
 from bflnode.fl.sums.gam.budget import size_error
-from bflnode.node.api._cluster_evidence import UNIT, separation
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.learning_types import SiteFinding
 from bflnode.node.api.round_view import RoundElection
 from bflnode.node.api.site_model_types import SiteModels
+from bflnode.node.api.statement import Statement
 from bflnode.node.api.task_kinds import report_keys
 from bflnode.node.audit.statement import task_statement
+from bflnode.node.chain.task_reputation import task_bars
 from bflnode.node.config.home import Home
 from bflnode.node.config.testnet_notes import without_notes
+from bflnode.node.findings.screening import task_warnings
+from bflnode.node.journal import EVALUATIONS, RoundEntry
+from bflnode.node.models.next_step import finished_task, trees_obstacle
+from bflnode.node.models.result_groups import group_remarks
 from bflnode.node.privacy.guarantee import epsilon_asked, founding_privacy_text
 from bflnode.node.queries.analyses import analysis
-from bflnode.node.queries.inspector import ChainQueries, Sources
+from bflnode.node.queries.chain_queries import ChainQueries, Sources
 from bflnode.node.queries.manifests import known_model
 from bflnode.node.queries.rounds import clusters_json, round_view
 from bflnode.node.queries.selection import selection_json
 from bflnode.node.queries.sum_tasks import strategy_text
 from bflnode.node.queries.task_remarks import earlier_remarks, task_remarks
-from bflnode.node.reports.statement import Statement
-from bflnode.node.state._round_findings import task_warnings
-from bflnode.node.state._task_reputation import task_bars
-from bflnode.node.state.journal import EVALUATIONS, RoundEntry
-from bflnode.node.state.next_step import finished_task, trees_obstacle
-from bflnode.node.state.result_groups import group_remarks
+from bflnode.node.reports.cluster_text import UNIT, separation
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.notes import privacy_note
 
-from ._repair import Repair, open_stopped, repair_results
 from .checks import Check, CommonChain, StoppedNode, check_analysis
 from .earnings import earnings_of
 from .faulty_nodes import ScreeningLine, faulty_names, screening_lines, trial_findings
 from .folder import SampleCounts, Testnet, load_testnet
 from .holdout.validation import validation_remarks
+from .repair import Repair, open_stopped, repair_results
 
 
 @dataclass(frozen=True, slots=True)

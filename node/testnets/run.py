@@ -17,32 +17,32 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
+from bflnode.node.actions.prediction.local_models import HomeWork
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
 from bflnode.node.api.pending.work import ALL_WORK
 from bflnode.node.api.wait_types import PendingWork
+from bflnode.node.chain.outdated_tasks import OUTDATED
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.testnet_notes import with_notes
 from bflnode.node.log_reading import LOG_TAIL_LINES, log_tail
-from bflnode.node.operations.local_models import HomeWork
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.queries.reader import client_at, open_reader
-from bflnode.node.state.outdated_tasks import OUTDATED
+from bflnode.node.support.wait_notices import long_step
 from bflnode.node.task_profile import TaskProfile, profile_of
-from bflnode.node.wait_notices import long_step
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
 from bflnode.storage.blob_links import can_link, link_equal_blobs
 from bflnode.storage.errors import CorruptStore
 
 from . import processes
-from ._refusing_sites import require_willing_sites
-from ._repair import open_stopped, repair_results
 from .folder import Testnet, TestnetOptions, nothing_half_made, require_unused
 from .homes import make_testnet
 from .processes import NodeStatus, TestnetError
 from .recipe_failures import RecipeFailures
 from .refusals import PATIENCE_S, require_enough_sites
+from .refusing_sites import require_willing_sites
+from .repair import open_stopped, repair_results
 from .running.disk import require_space
 from .running.restarts import Restarts
 from .running.resuming import REPORT_FILE, resume_command

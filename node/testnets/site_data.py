@@ -24,10 +24,10 @@ from bflnode.fl.loaders.own_split import own_split
 from bflnode.fl.support.anonymous_file import anonymous_file
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.mapping import NO_UNIT
-from bflnode.node.data._examples import explicit_source, split_source
-from bflnode.node.data.datasets import FOLDER, TABLE, kind_and_place, shown
-from bflnode.node.founding.network_file import MAX_NAME, MOST_FOUNDERS, common_classes
-from bflnode.node.founding.sites import TAKEN_FOLDERS
+from bflnode.node.ingest.examples import explicit_source, split_source
+from bflnode.node.ingest.summary import FOLDER, TABLE, kind_and_place, shown
+from bflnode.node.membership.founding.network_file import MAX_NAME, MOST_FOUNDERS, common_classes
+from bflnode.node.membership.founding.sites import TAKEN_FOLDERS
 
 from .homes import MIN_SHARD_TRAIN
 

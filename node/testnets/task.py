@@ -5,10 +5,10 @@ from dataclasses import replace
 from typing import Any
 
 from bflnode.consensus.codec.types import MAX_CLIENTS
-from bflnode.node._setting_fields import fields_in
+from bflnode.node.support.setting_fields import fields_in
+from bflnode.node.tasks.entry_points import TESTNET
 from bflnode.node.tasks.task_file import TaskSettings, flatten, merge_settings, nest, parse_settings
-from bflnode.node.tasks.venues import TESTNET
-from bflnode.node.workers.aggregation_jobs import choice_name
+from bflnode.node.workers.aggregation.job_planning import choice_name
 
 from .folder import TestnetOptions
 

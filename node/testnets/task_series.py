@@ -16,12 +16,12 @@ from pathlib import Path
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.planted_groups import split_evenly
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
+from bflnode.node.actions.publishing.drafting import draft_task
+from bflnode.node.actions.publishing.publish import publish_draft
 from bflnode.node.api.errors import QuestionError
+from bflnode.node.chain.testnet_series import series_name
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.operations.drafting import draft_task
-from bflnode.node.operations.publishing import publish_draft
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state.testnet_series import series_name
 from bflnode.node.tasks.builder import TaskSettingsError, needs_probe_set
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.workers.launcher_messages import StartProcess

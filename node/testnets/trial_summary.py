@@ -8,13 +8,13 @@ from math import sqrt
 from pathlib import Path
 
 from bflnode.fl.scoring.intervals import CONFIDENT
-from bflnode.node.api.comparison_text import METRICS, is_withheld
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED, Verdict
-from bflnode.node.api.site_scores import mean_metric, scored_metrics
-from bflnode.node.config._testnet_homes import OWN_DATA
+from bflnode.node.config.testnet_homes import OWN_DATA
+from bflnode.node.reports.comparison_text import METRICS, is_withheld
+from bflnode.node.reports.site_scores import mean_metric, scored_metrics
 
-from ._advised_model import advised_model, advised_verdicts, advises_global_model, scores_by_kind
+from .advised_model import advised_model, advised_verdicts, advises_global_model, scores_by_kind
 from .demo_summary import Json, Table
 from .folder import SampleCounts
 

@@ -8,13 +8,13 @@ from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.transaction import Upgrade, sign_transaction
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import ChainId
+from bflnode.node.actions.sending import submit
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.config.home import HomeError
-from bflnode.node.formatting import listed
-from bflnode.node.operations.sending import submit
+from bflnode.node.membership.decisions.upgrades import approve
 from bflnode.node.queries.reader import Reader, open_reader
-from bflnode.node.state.upgrades import approve
+from bflnode.node.support.formatting import listed
 
 from .folder import Testnet
 from .task_series import is_endless

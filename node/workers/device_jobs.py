@@ -16,8 +16,8 @@ from bflnode.fl.recipes.runner.channel import Fault
 from bflnode.fl.support.dependencies import is_installed
 from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY, DeviceUse, gpu_error
 
+from .jobs import Job, LabelJob, PersonalJob, ScoreJob, SiteScoreJob, TrainJob, WarmUpJob
 from .learners import has_external_learner, may_use_gpu
-from .worker_protocol import Job, LabelJob, PersonalJob, ScoreJob, SiteScoreJob, TrainJob, WarmUpJob
 
 NO_TORCH = DeviceUse("cpu", "torch is not installed")
 PRIVATE_TRAINING = DeviceUse("cpu", "training with differential privacy always runs on the CPU")

@@ -80,7 +80,7 @@ PRELOADED_MODULES = (
     "pydantic",
     "nacl.signing",
     "msgpack",
-    "bflnode.node.workers.worker_jobs",
+    "bflnode.node.workers.handlers",
 )
 """Besides `bflnode.fl.torch_setup.preload`: what a node imports."""
 

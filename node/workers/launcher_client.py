@@ -12,7 +12,6 @@ from pathlib import Path
 
 from bflnode.storage.known_process import KnownProcess
 
-from ._sockets import ADDRESS_FILE, new_launcher_socket
 from .code_stamp import code_stamp
 from .launcher_messages import (
     LAUNCHER_MESSAGES,
@@ -35,6 +34,7 @@ from .launcher_messages import (
     receive_message,
 )
 from .process_messages import ProcessMessageError
+from .sockets import ADDRESS_FILE, new_launcher_socket
 
 LAUNCHER_VARIABLE = "BFLNODE_LAUNCHER"
 """The environment variable that tells nodes where the launcher's socket is."""

@@ -10,7 +10,7 @@ from typing import get_args
 from .process_messages import RECEIVE_BYTES, FrameReader, ProcessMessageError, ProcessMessages
 
 NODE_ENTRY = "bflnode.node.daemon:main"
-WORKER_ENTRY = "bflnode.node.workers.worker:main"
+WORKER_ENTRY = "bflnode.node.workers.main:main"
 """Entries are called with their command-line arguments and return an exit status."""
 
 READY_LINE = b"ready\n"

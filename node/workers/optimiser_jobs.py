@@ -10,7 +10,7 @@ from bflnode.fl.aggregate.registry import ServerOptimiser
 if TYPE_CHECKING:
     from bflnode.fl.models.task_model import TaskModel
 
-    from .worker_protocol import OptimiserStep
+    from .jobs import OptimiserStep
 
 
 def server_optimiser(terms: OptimiserTerms) -> ServerOptimiser:

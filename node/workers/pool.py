@@ -15,8 +15,8 @@ from pathlib import Path
 import trio
 
 from .gpus import Gpus
-from .trainer import JobRunner, OnProgress, StartWorker, WorkerError, WorkerHandle, WorkerStatus, make_worker
-from .worker_protocol import (
+from .handle import JobRunner, OnProgress, StartWorker, WorkerError, WorkerHandle, WorkerStatus, make_worker
+from .jobs import (
     CoalitionsJob,
     CompareJob,
     EvaluateJob,

@@ -34,8 +34,8 @@ from bflnode.node.api.site_model_types import BEST_MODEL, BEST_ROUND, GLOBAL, LO
 from bflnode.node.task_profile import Personalisation, defines_inputs
 
 from .job_files import combined_model, read_models, write_result
+from .jobs import Candidate, Clip, CompareJob, CompareResult, JointModel, LabelJob, Memory, SiteScoreJob
 from .learners import site_model_for
-from .worker_protocol import Candidate, Clip, CompareJob, CompareResult, JointModel, LabelJob, Memory, SiteScoreJob
 
 _Tested = tuple[Candidate, str, Assessment, tuple[int, ...]]
 """A model with the class rates that were applied, its content id, its test, and the site's training samples per

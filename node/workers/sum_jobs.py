@@ -27,8 +27,7 @@ from bflnode.fl.tensors.parts import parts
 from bflnode.fl.tensors.weights import parse, serialize
 
 from .job_files import mapped_models, read_samples, write_models, write_pieces, write_result
-from .optimiser_jobs import take_step
-from .worker_protocol import (
+from .jobs import (
     AgreementJob,
     AgreementResult,
     CoalitionsJob,
@@ -42,6 +41,7 @@ from .worker_protocol import (
     SumResult,
     SumRound,
 )
+from .optimiser_jobs import take_step
 
 if TYPE_CHECKING:
     from bflnode.fl.analyses.staged.engine import StagedEngine

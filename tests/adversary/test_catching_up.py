@@ -7,7 +7,7 @@ import pytest
 
 from bflnode.node.p2p.messages import BLOCKS, BlocksRequest, FinalBlocks
 from bflnode.node.sync import block_batches
-from bflnode.node.sync import synchroniser as limits
+from bflnode.node.sync import block_sync as limits
 from bflnode.storage.chain_store import ChainStore
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, until

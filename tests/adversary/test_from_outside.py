@@ -31,7 +31,6 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import Signature
 from bflnode.consensus.tendermint.messages import ConsensusStatus, Step
 from bflnode.node.bft.driver import MessageReceived
-from bflnode.node.clock import now_ms
 from bflnode.node.config.settings import change_settings
 from bflnode.node.p2p.adapters.libp2p_repairs import MAX_STREAMS_PER_PROTOCOL
 from bflnode.node.p2p.messages import (
@@ -55,6 +54,7 @@ from bflnode.node.p2p.transport.rate_limits import Rate
 from bflnode.node.p2p.transport.streams import framed
 from bflnode.node.rpc import server as rpc
 from bflnode.node.runtime.node import Node
+from bflnode.node.support.clock import now_ms
 from tests.node.bft.test_transaction_relay import transfer
 from tests.node.drivers import Site, genesis_of, sites
 from tests.node.networks import PUSH, echo_works, eventually, networks, pair, raw_stream

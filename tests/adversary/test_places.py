@@ -9,7 +9,7 @@ import trio
 from bflnode.node.p2p.network import PeerId, TransportError
 from bflnode.node.p2p.protection import peer_slots as limits
 from bflnode.node.p2p.protection.peer_slots import PeerPriority, PeerSlots, Placement
-from bflnode.node.p2p.transport.gate import ConnectionGater
+from bflnode.node.p2p.transport.connection_gater import ConnectionGater
 from bflnode.node.p2p.transport.memory import ConnectionMemory
 from bflnode.node.p2p.transport.streams import PeerSession, Traffic
 from tests.node.networks import eventually

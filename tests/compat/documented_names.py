@@ -34,7 +34,7 @@ from click.testing import CliRunner
 from pydantic import BaseModel
 
 from bflnode.client import Reader
-from bflnode.node.cli import bflnode as root_command
+from bflnode.node.cli.root import bflnode as root_command
 from bflnode.node.config.settings import Configuration
 
 from .answers import AFTERWARDS, ROUTES

@@ -61,8 +61,8 @@ runtime.preload()
 import trio
 from bflnode.node.duties.personalisation import Personaliser
 from bflnode.node.workers import launcher
-from bflnode.node.workers.trainer import Trainer
-from bflnode.node.workers.worker_protocol import CoalitionsJob
+from bflnode.node.workers.handle import Trainer
+from bflnode.node.workers.jobs import CoalitionsJob
 
 async def personalise(self, task, pending, original=Personaliser._personalise):
     if {PENDING_ROUNDS}.get(self._store.home.root.name, dict()).get(task.specification.name) == pending.number:

@@ -78,7 +78,7 @@ def outputs_of(model, table):
 
 def load(source, place):
     """The model of an unpacked archive."""
-    from bflnode.node.cli import bflnode as command
+    from bflnode.node.cli.root import bflnode as command
 
     home, _, task = place.partition(":")
     file = source / (f"{task}.safetensors" if task else place)
@@ -183,7 +183,7 @@ def main(folder):
     members = picklable_members()
     paths = {f"{one.__module__}:{one.__qualname__}" for one in members}.union(*map(pickled_paths, folder.glob("*.pt")))
     with suppress(ImportError):
-        from bflnode.node.studies import recipe_source
+        from bflnode.node.studies.capture import recipe_source
 
         functions = {"build_model": build_model}
         is_first = not hasattr(recipe_source, "write_recipe")  # 0.5.0

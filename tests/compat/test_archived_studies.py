@@ -15,12 +15,12 @@ from bflnode.consensus.state.tables import ACCOUNTS, all_tasks, current_validato
 from bflnode.consensus.state.workspace import BlockContext
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.fl.analyses.differencing.serialisation import pin_files
+from bflnode.node.chain.stored import open_store
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.context import ContextReader
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.row_pins import earlier_pin
-from bflnode.node.state.stored_chain import open_store
 from bflnode.storage.chain_store import ChainStore
 from tests.node.command_line import complaint, read, run
 

@@ -10,9 +10,9 @@ import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.state.tables import SETTLED, settled_key
+from bflnode.node.chain.stored import open_store
 from bflnode.node.config.home import Home
 from bflnode.node.experiments.store import open_folder
-from bflnode.node.state.stored_chain import open_store
 from tests.compat.archives import FROZEN, awake, recorded, unpack, without_baselines
 from tests.compat.played import ACTORS, Played
 from tests.compat.test_frozen_studies import assert_same_values

@@ -11,8 +11,8 @@ import pytest
 from bflnode.client import connect
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.state.archive import archived_tasks
+from bflnode.node.chain.stored import open_store
 from bflnode.node.config.home import Home
-from bflnode.node.state.stored_chain import open_store
 from tests.e2e.network import eventually
 from tests.node.command_line import read, run
 from tests.node.nodes import bearer

@@ -8,7 +8,7 @@ import pytest
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.privacy.ledger import Event
 from bflnode.node.testnets import folder as testnets
 from tests.node.command_line import complaint, read, run
 from tests.node.founding.founders import TABLES

@@ -15,7 +15,7 @@ from bflnode import load_model
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.invitations.invitation import Invitation
+from bflnode.node.membership.invitations.invitation import Invitation
 from bflnode.studies import connect
 from tests.node.command_line import read
 from tests.node.invitations.test_joining import approve, codes, command, join, until_decided

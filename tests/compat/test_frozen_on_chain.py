@@ -12,9 +12,9 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.state.state_proof import prove
 from bflnode.consensus.state.tables import ACCOUNTS, SETTLED, all_tasks
+from bflnode.node.chain.stored import open_store
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.disclosure.proof_contents import TABLES, items_in, records_within
-from bflnode.node.state.stored_chain import open_store
 from tests.node.command_line import read, run
 
 from .archives import unpack

@@ -7,7 +7,7 @@ import pytest
 
 from bflnode import load_model
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.outputs.pending_personalisation import load_pending
+from bflnode.node.models.pending_personalisation import load_pending
 from tests.node.command_line import read
 
 from .answers import answer_changes, describe_outputs

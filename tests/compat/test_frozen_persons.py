@@ -5,10 +5,10 @@ import json
 import pytest
 
 from bflnode.fl.data.overlap import shared_records
+from bflnode.node.actions.datasets import open_datasets
 from bflnode.node.config.home import Home
-from bflnode.node.operations.datasets import open_datasets
-from bflnode.node.privacy.datasets._lost_exports import lost_exports, used_elsewhere
-from bflnode.node.state.privacy_ledger import RELEASES
+from bflnode.node.privacy.datasets.lost_exports import lost_exports, used_elsewhere
+from bflnode.node.privacy.ledger import RELEASES
 from tests.node.command_line import read, run
 
 from .archives import recorded, unpack

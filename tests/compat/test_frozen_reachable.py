@@ -2,9 +2,9 @@
 
 import pytest
 
-from bflnode.node.commands.operations._testnet_guests import host_warnings
+from bflnode.node.cli.testnets.guests import host_warnings
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.owner import findings
+from bflnode.node.owner import privacy_faults
 from bflnode.node.testnets.folder import load_testnet
 from tests.node.command_line import run
 from tests.node.invitations.test_joining import IDLE, command
@@ -27,7 +27,7 @@ def reachable(tmp_path_factory):
 @pytest.mark.slow
 @pytest.mark.parametrize("site", [HOST, GUEST])
 def test_every_output_keeps_its_keys_types_and_values(site, reachable, monkeypatch):
-    monkeypatch.setattr(findings, "has_seeded_division", lambda _: False)  # the next test has that correction
+    monkeypatch.setattr(privacy_faults, "has_seeded_division", lambda _: False)  # the next test has that correction
     assert_same_outputs(reachable, site, monkeypatch)
 
 

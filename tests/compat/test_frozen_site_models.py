@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.outputs.stored_models import stored_models
+from bflnode.node.models.stored_models import stored_models
 from tests.node.command_line import run
 from tests.node.duties.test_final_scoring import identity, scored
 from tests.node.nodes import running

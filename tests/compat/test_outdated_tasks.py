@@ -25,9 +25,9 @@ from bflnode.consensus.state.tables import (
 )
 from bflnode.consensus.state.workspace import BlockContext
 from bflnode.consensus.validators.leaders import current_leader
+from bflnode.node.chain.outdated_tasks import is_stranded
+from bflnode.node.chain.stored import open_store
 from bflnode.node.config.home import Home
-from bflnode.node.state.outdated_tasks import is_stranded
-from bflnode.node.state.stored_chain import open_store
 from tests.node.command_line import complaint, read, run
 from tests.waiting import eventually
 

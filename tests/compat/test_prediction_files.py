@@ -22,7 +22,7 @@ RUN_COMMANDS = """
 import json, sys
 from contextlib import redirect_stdout
 from pathlib import Path
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 
 folder = Path(sys.argv[1])
 for name, words in json.loads((folder.parent / "commands.json").read_text()).items():

@@ -16,7 +16,7 @@ from torch import nn
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.datasets import load_shard
 from bflnode.fl.data.samples import as_float
-from bflnode.node.operations import drafting
+from bflnode.node.actions.publishing import drafting
 from bflnode.node.studies import training_request
 from bflnode.studies import PublicationError, connect
 from tests.node.command_line import read

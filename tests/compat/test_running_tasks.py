@@ -12,9 +12,9 @@ import pytest
 from bflnode.client import connect
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.state.tables import all_tasks
+from bflnode.node.chain.stored import open_store
 from bflnode.node.config.home import Home
-from bflnode.node.state.results import final_outputs
-from bflnode.node.state.stored_chain import open_store
+from bflnode.node.models.results import final_outputs
 from tests.node.command_line import read
 from tests.waiting import eventually
 

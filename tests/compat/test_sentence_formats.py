@@ -18,25 +18,25 @@ from bflnode.fl.models.model_file import _OMISSION_NOTE
 from bflnode.fl.recipes.installation import SECRET_SEEDS
 from bflnode.fl.tables.checks.mapped_cells import _GENERATED_TITLE
 from bflnode.fl.tables.checks.omitted_cells import NOTE
-from bflnode.node import formatting
 from bflnode.node.api.wait_types import job_text
-from bflnode.node.commands.console.task_report import _ILLUSTRATION
-from bflnode.node.data.mapping_file import _TITLE
-from bflnode.node.data.model_identity import origin_text
-from bflnode.node.invitations.join_client import KEY_REMOVED
+from bflnode.node.chain.decision_file import FEW_VALIDATORS, FEW_VOTERS
+from bflnode.node.chain.participation import NOT_NAMED
+from bflnode.node.cli.console.task_report import _ILLUSTRATION
+from bflnode.node.findings.label_warnings import DATASET_PREFIX
+from bflnode.node.ingest.mapping_file import _TITLE
+from bflnode.node.membership.invitations.join_client import KEY_REMOVED
+from bflnode.node.models.model_identity import origin_text
 from bflnode.node.privacy.accounting.history import IMPORT_NOTE
 from bflnode.node.privacy.datasets.recorded_policy import policy_note, recorded_policy
 from bflnode.node.privacy.guarantee import privacy_text
-from bflnode.node.privacy.outputs.label_warnings import DATASET_PREFIX
+from bflnode.node.privacy.ledger import WITHDRAWAL_NOTE, Event, LedgerEntry
 from bflnode.node.privacy.outputs.task_files import WITH_SITE_RATES, described_kind
 from bflnode.node.queries.task_remarks import round_remarks
-from bflnode.node.state.decision_file import FEW_VALIDATORS, FEW_VOTERS
-from bflnode.node.state.participation import NOT_NAMED
-from bflnode.node.state.privacy_ledger import WITHDRAWAL_NOTE, Event, LedgerEntry
+from bflnode.node.support import formatting
+from bflnode.node.support.wait_notices import with_elapsed
+from bflnode.node.sync.block_sync import FIRST_BLOCK
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
-from bflnode.node.sync.synchroniser import FIRST_BLOCK
 from bflnode.node.testnets.trial_summary import is_class_count
-from bflnode.node.wait_notices import with_elapsed
 from bflnode.node.workers.learners import _StepCounter
 from tests.consensus.economy.contract_harness import TERMS, ordered
 from tests.consensus.rounds.test_screening import FOUR, play

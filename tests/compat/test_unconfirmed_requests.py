@@ -2,7 +2,7 @@
 
 import pytest
 
-from bflnode.node.operations import drafting
+from bflnode.node.actions.publishing import drafting
 from bflnode.studies import connect
 from tests.node.command_line import read
 from tests.node.paying import cancel_all, published, with_default
@@ -18,8 +18,8 @@ PROGRAM = """
 import sys
 from contextlib import suppress
 from click.testing import CliRunner
-from bflnode.node.cli import bflnode
-from bflnode.node.operations import sending
+from bflnode.node.cli.root import bflnode
+from bflnode.node.actions import sending
 from bflnode.studies import connect
 
 def interrupt(*arguments, wait=sending.wait_for_block):

@@ -31,7 +31,7 @@ from bflnode.fl.sums.gam.state import State as GamState
 from bflnode.fl.sums.screening import measure
 from bflnode.fl.sums.secure_fedavg import MeanOfUpdates
 from bflnode.fl.train.momentum import share_of_last_round
-from bflnode.node.workers.round_schemes import check_vector
+from bflnode.node.workers.aggregation.schemes import check_vector
 from tests.consensus.economy import contract_harness as contracts
 from tests.consensus.economy.test_valuation import ANNA, BEN, CARA, DAN, RESERVED, Chain
 from tests.consensus.harness import opened

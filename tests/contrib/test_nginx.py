@@ -17,8 +17,8 @@ import trio
 
 from bflnode.node.api.client import RpcClient, fetch_model
 from bflnode.node.api.errors import RpcError, UnreachableError
+from bflnode.node.dashboard.login_links import create_code
 from bflnode.node.rpc.server import serve
-from bflnode.node.stewardship.login_links import create_code
 from tests.node.nodes import opened, small_network
 from tests.waiting import DEADLINE_S, eventually
 

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from bflnode.node.api.client import RpcClient
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import client_at
-from bflnode.node.signing.service import socket_path
+from bflnode.node.signer.service import socket_path
 from bflnode.node.testnets import homes, processes
 from bflnode.node.testnets.folder import Testnet, load_testnet
 from bflnode.storage.home_lock import running_pid

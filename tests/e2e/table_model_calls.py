@@ -11,7 +11,7 @@ import numpy as np
 
 import bflnode
 from bflnode.models import SklearnEstimator
-from bflnode.node.cli import bflnode as command
+from bflnode.node.cli.root import bflnode as command
 
 
 def rows_for(model):

@@ -16,7 +16,7 @@ from bflnode.consensus.chain.transaction import AdmitBody, Body, sign_transactio
 from bflnode.consensus.codec.keys import AccountKey, account_text
 from bflnode.consensus.codec.types import TOKEN, BlockId
 from bflnode.node.api.errors import RpcError
-from bflnode.node.commands.console.sending import hand_in
+from bflnode.node.cli.console.sending import hand_in
 from bflnode.node.config.home import Home, read_credential, replace_key_file
 from bflnode.node.config.settings import change_settings
 from bflnode.node.queries.reader import connect

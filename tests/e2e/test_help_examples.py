@@ -10,7 +10,7 @@ from statistics import fmean
 
 import pytest
 
-from bflnode.node.commands.operations._testnet_run import run
+from bflnode.node.cli.testnets.run import run
 from tests.e2e.network import command
 
 MAX_LOSS = 0.1

@@ -18,7 +18,7 @@ from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.signing.moving import move_key
+from bflnode.node.signer.moving import move_key
 from tests.e2e.network import DEADLINE_S, Network, checks, eventually, run_cli, start_signer
 from tests.reliability.watch import Watch
 

@@ -15,7 +15,7 @@ import pytest
 from PIL import Image
 
 from bflnode.node.config.account_names import add_names, read_names
-from bflnode.node.stewardship.login_links import create_code, write_redirect
+from bflnode.node.dashboard.login_links import create_code, write_redirect
 from tests.e2e.network import DEADLINE_S, Network, eventually, make_network
 from tests.node.nodes import bearer
 

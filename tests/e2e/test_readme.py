@@ -7,8 +7,8 @@ import pytest
 
 from bflnode import load_model
 from bflnode.consensus.state.tables import all_tasks
-from bflnode.node.formatting import percent
-from bflnode.node.state.stored_chain import open_store
+from bflnode.node.chain.stored import open_store
+from bflnode.node.support.formatting import percent
 from tests.e2e.manual import missing_samples, run_page
 from tests.e2e.network import Network, checks, run_program
 from tests.e2e.tutorial import ROOT

@@ -11,7 +11,7 @@ import tomli_w
 
 from bflnode.fl.encoders import STORE_VARIABLE
 from bflnode.fl.encoders.cache import CACHE_VARIABLE
-from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.ingest.recipes import RecipeStore
 from tests.e2e.network import Network, eventually
 from tests.fl.encoders.tiny import tiny_checkpoint
 from tests.fl.recipes.tiny import tiny_recipe
@@ -29,7 +29,7 @@ import json, os, sys
 extras, environment, commands = json.loads(sys.argv[1])
 sys.path.append(extras)
 os.environ.update(environment)
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 for command in commands:
     assert not bflnode.main(command, standalone_mode=False), command
 """

@@ -11,7 +11,7 @@ from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.data.model_files import content_id, with_description
+from bflnode.node.models.model_files import content_id, with_description
 from tests.compat.archives import unpack
 from tests.e2e import table_model_calls
 from tests.fl.models.gam_models import schema_of

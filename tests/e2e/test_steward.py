@@ -12,7 +12,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from bflnode.node.config.settings import change_settings
-from bflnode.node.state.actors import system_user
+from bflnode.node.privacy.actors import system_user
 from tests.contrib.test_nginx import NGINX
 from tests.e2e.network import DEADLINE_S, eventually, make_network, run_cli
 from tests.e2e.sign_on import STEWARD, configure_node, needs_oauth2_proxy, nginx, oauth2_proxy, proxied, serving

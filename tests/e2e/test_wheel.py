@@ -10,7 +10,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from bflnode.node.pages.site import Pages
+from bflnode.node.dashboard.public_pages import Pages
 from tests.e2e.network import Network
 from tests.installation import PACKAGES, PYPROJECT
 from tests.node.nodes import bearer

@@ -39,17 +39,12 @@ from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.loaders import datasets
 from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.fl.train.settings import SiteTraining
-from bflnode.node.data.datasets import data_commitment, summary
+from bflnode.node.ingest.summary import data_commitment, summary
 from bflnode.node.keys.sealing import open_sealed
 from bflnode.node.tasks.publish import Draft, build_draft
 from bflnode.node.tasks.task_file import TaskFile
-from bflnode.node.workers.aggregation_jobs import AggregationFiles, aggregate_job
-from bflnode.node.workers.worker_protocol import (
-    LookAhead,
-    MatrixResult,
-    TrainJob,
-    UpdateMatrixJob,
-)
+from bflnode.node.workers.aggregation.job_planning import AggregationFiles, aggregate_job
+from bflnode.node.workers.jobs import LookAhead, MatrixResult, TrainJob, UpdateMatrixJob
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.harness import Harness
 from tests.consensus.setups import Setup

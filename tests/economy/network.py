@@ -19,9 +19,9 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.train.local import evaluate
 from bflnode.node.api.errors import RpcError, UnreachableError
+from bflnode.node.chain.stored import read_only_store
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import client_at
-from bflnode.node.state.stored_chain import read_only_store
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
 from bflnode.node.testnets.homes import make_testnet

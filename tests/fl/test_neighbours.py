@@ -14,7 +14,7 @@ from bflnode.fl.images.folder import load_image_folder
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import architecture
-from bflnode.node.data.label_mapping import in_network_classes
+from bflnode.node.ingest.label_mapping import in_network_classes
 
 
 def check_neighbours(read: Callable[[Sequence[Any]], list[Any]], records: Sequence[Any]) -> None:

@@ -28,19 +28,19 @@ from bflnode.fl.loaders.datasets import load_idx, load_npz
 from bflnode.node.api.errors import ParameterError
 from bflnode.node.config.home import HomeError, make_home, read_account, read_credential, read_genesis, read_secret_key
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.journal import Journal
 from bflnode.node.keys.keystore import ProtectedKey
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.keys.signer_messages import VERSION, Outcome, Question, Request
 from bflnode.node.p2p.messages import hello_payload
 from bflnode.node.p2p.network import TransportError, parse_address
+from bflnode.node.queries.chain_queries import ChainQueries, Sources
 from bflnode.node.queries.dispatch import INSPECTIONS, bind
-from bflnode.node.queries.inspector import ChainQueries, Sources
 from bflnode.node.rpc.access import browser_fault
 from bflnode.node.rpc.methods import UnknownMethodError
 from bflnode.node.rpc.server import answer_request, encoded
-from bflnode.node.signing.guard import SigningPolicy
-from bflnode.node.state.journal import Journal
-from bflnode.node.workers import worker_protocol
+from bflnode.node.signer.policy import SigningPolicy
+from bflnode.node.workers import jobs
 from bflnode.node.workers.process_messages import FrameReader, ProcessMessageError
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
@@ -268,21 +268,19 @@ def _remote_key(data: bytes) -> None:
 
 
 def _worker_messages(data: bytes) -> None:
-    for message in FrameReader(worker_protocol.WORKER_MESSAGES).feed(data):
-        assert worker_protocol.WORKER_MESSAGES.encode(message)
+    for message in FrameReader(jobs.WORKER_MESSAGES).feed(data):
+        assert jobs.WORKER_MESSAGES.encode(message)
 
 
 def _worker_frames() -> Sequence[bytes]:
-    codec = worker_protocol.WORKER_MESSAGES
-    probe = worker_protocol.PublicProbe("/probe", bytes(32), 8)
-    job = worker_protocol.MatrixJob("mlp/1x8x8/10", ("/a", "/b"), probe)
-    done = worker_protocol.JobDone(
-        3, worker_protocol.EvaluateResult(0.5, 0.25, 2, metrics=(("auc", 0.75), ("loss", 0.25)))
-    )
+    codec = jobs.WORKER_MESSAGES
+    probe = jobs.PublicProbe("/probe", bytes(32), 8)
+    job = jobs.MatrixJob("mlp/1x8x8/10", ("/a", "/b"), probe)
+    done = jobs.JobDone(3, jobs.EvaluateResult(0.5, 0.25, 2, metrics=(("auc", 0.75), ("loss", 0.25))))
     return (
-        codec.encode(worker_protocol.RunJob(3, job)),
-        codec.encode(worker_protocol.Hello(77)) + codec.encode(worker_protocol.Progress(3, 0.5, "epoch 2 of 4")),
-        codec.encode(done) + codec.encode(worker_protocol.JobRefused(4, "bad-input", "no such file")),
+        codec.encode(jobs.RunJob(3, job)),
+        codec.encode(jobs.Hello(77)) + codec.encode(jobs.Progress(3, 0.5, "epoch 2 of 4")),
+        codec.encode(done) + codec.encode(jobs.JobRefused(4, "bad-input", "no such file")),
     )
 
 

@@ -32,7 +32,9 @@ from bflnode.consensus.state.state_proof import MAX_PROOF_BYTES, StateProof, pro
 from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, ConsensusStatus, RoundStatus, Step, Tally
 from bflnode.fl.tensors.compression import DecodedModel, encoded, update_format
 from bflnode.fl.tensors.weights import InvalidWeights, Tensor, parse, read_table, serialize, table_of
-from bflnode.node.invitations.invitation import DialBackRequest, JoinMessage, JoinStep, JoinTerms, Role
+from bflnode.node.membership.decisions.relay import DecisionOffer
+from bflnode.node.membership.decisions.revocations import Revocation
+from bflnode.node.membership.invitations.invitation import DialBackRequest, JoinMessage, JoinStep, JoinTerms, Role
 from bflnode.node.p2p.about import chain_fault, genesis_digests, version_fault
 from bflnode.node.p2p.messages import (
     MAX_ABOUT_BYTES,
@@ -63,9 +65,7 @@ from bflnode.node.p2p.messages import (
 from bflnode.node.p2p.transport.records import LargeCipher, RecordReader
 from bflnode.node.p2p.transport.streams import MAX_REQUEST_BYTES, FrameStream, TransportError, framed
 from bflnode.node.p2p.transport.yamux import YamuxStream
-from bflnode.node.runtime.presence import LinkReport, LinkReports
-from bflnode.node.stewardship.decision_relay import DecisionOffer
-from bflnode.node.stewardship.revocations import Revocation
+from bflnode.node.runtime.health.presence import LinkReport, LinkReports
 from bflnode.node.sync.sharing import MAX_HOLDINGS_BYTES, Holdings
 from tests.consensus.harness import Harness, learned
 from tests.fuzz.rule import Target, require_readable

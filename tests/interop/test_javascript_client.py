@@ -20,7 +20,7 @@ from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.state.tables import ACCOUNTS
-from bflnode.node.founding.admission import sign_credential
+from bflnode.node.membership.founding.admission import sign_credential
 from bflnode.node.p2p.messages import BLOCKS, CHUNKS, HELLO, PUSHES
 from bflnode.node.runtime.node import Node
 from bflnode.storage.snapshot_store import SnapshotStore

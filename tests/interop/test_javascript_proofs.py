@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from bflnode.consensus.codec.keys import parse_account
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 from tests.node.stored_homes import faulty_home
 from tests.waiting import DEADLINE_S
 

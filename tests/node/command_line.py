@@ -6,7 +6,7 @@ from typing import Any
 
 from click.testing import CliRunner, Result
 
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 
 list(bflnode.commands.values())  # a module that a test imported first would keep that test's patched names
 

@@ -18,10 +18,10 @@ from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, ConsensusSta
 from bflnode.node.bft.callbacks import DriverCallbacks
 from bflnode.node.bft.driver import ConsensusDriver, MessageReceived, StatusReceived
 from bflnode.node.bft.mempool import Mempool
-from bflnode.node.clock import now_ms
+from bflnode.node.chain.live import Chain
 from bflnode.node.p2p.messages import CERTIFICATES, MAX_PUSH_BYTES, PROPOSALS, STATUS, VOTES, Certificate
 from bflnode.node.p2p.network import PeerId
-from bflnode.node.state.chain import Chain
+from bflnode.node.support.clock import now_ms
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.signer_wal import SignerWal
 from tests.waiting import DEADLINE_S

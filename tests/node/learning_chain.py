@@ -58,8 +58,8 @@ from bflnode.fl.aggregate.update_similarity import sharing_by_evidence, update_c
 from bflnode.fl.data.samples import Inputs, LabelledData, numbered_classes
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.weights import parse, serialize
-from bflnode.node.workers.aggregation_jobs import rule_settings, shares_by_steps
-from bflnode.node.workers.worker_jobs import rule_of
+from bflnode.node.workers.aggregation.job_planning import rule_settings, shares_by_steps
+from bflnode.node.workers.handlers import rule_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 

@@ -8,7 +8,7 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
-from bflnode.node.state.served_task import write_choice
+from bflnode.node.models.served_task import write_choice
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, network, publish
 from tests.consensus.harness import Harness

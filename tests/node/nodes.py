@@ -20,7 +20,6 @@ from bflnode.consensus.chain.transaction import Approval, Body, Transaction, Upg
 from bflnode.consensus.codec.types import AccountId, TransactionId
 from bflnode.consensus.governance.upgrade import upgrade_payload
 from bflnode.consensus.state.tables import ACCOUNTS, SETTLED, TASKS, all_tasks, current_round
-from bflnode.node import clock as node_clock
 from bflnode.node.api.pending.wait import wait_for_work
 from bflnode.node.api.pending.work import ALL_WORK, PERSONALISATION
 from bflnode.node.api.token import read_token
@@ -32,6 +31,7 @@ from bflnode.node.daemon import _started, _write_address_file
 from bflnode.node.duties.client import training_job
 from bflnode.node.rpc import server as rpc
 from bflnode.node.runtime.node import Node, open_node
+from bflnode.node.support import clock as node_clock
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
 from bflnode.node.testnets.homes import make_testnet
 from bflnode.storage.chain_store import ChainStore

@@ -8,8 +8,8 @@ import tomli_w
 
 from bflnode.client import connect as open_node
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.operations import sending
-from bflnode.node.operations.publishing import cancel_task
+from bflnode.node.actions import sending
+from bflnode.node.actions.publishing.publish import cancel_task
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks import task_file
 from tests.fork_server import fork_launcher

@@ -8,7 +8,6 @@ import trio
 
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import ChainId
-from bflnode.node.clock import now_ms
 from bflnode.node.p2p.messages import (
     HELLO,
     PUSHES,
@@ -21,6 +20,7 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, open_network
 from bflnode.node.runtime.node import Node
+from bflnode.node.support.clock import now_ms
 from tests.waiting import DEADLINE_S
 
 

@@ -15,7 +15,7 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.testnet_file import node_homes
 from bflnode.node.config.testnet_notes import files_with_notes
 from bflnode.node.queries.reader import _read_address_file
-from bflnode.node.workers._sockets import ADDRESS_FILE, LAUNCHER_SOCKET, launcher_socket
+from bflnode.node.workers.sockets import ADDRESS_FILE, LAUNCHER_SOCKET, launcher_socket
 
 NESTED = "[" * 100_000 + "]" * 100_000
 

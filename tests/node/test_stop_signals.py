@@ -2,7 +2,7 @@ import signal
 
 import pytest
 
-from bflnode.node.stop_signals import stop_signals
+from bflnode.node.support.stop_signals import stop_signals
 
 
 @pytest.mark.parametrize(("inherited", "stops"), [(signal.SIG_DFL, True), (signal.SIG_IGN, False)])

@@ -6,14 +6,14 @@ from types import SimpleNamespace
 import pytest
 
 from bflnode.consensus.chain.terms import seal_of
-from bflnode.node.commands.console.options import CommandError, require_free
+from bflnode.node.chain.recovery import mark_unstarted_home
+from bflnode.node.chain.stored import has_store
+from bflnode.node.cli.console.options import CommandError, require_free
 from bflnode.node.duties.errors import CannotFulfilError
-from bflnode.node.duties.requester import SealKeys
+from bflnode.node.duties.seal_keys import SealKeys
 from bflnode.node.privacy.datasets.rebuilt_home import record_origin
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import withdraw
-from bflnode.node.state.recovery import mark_unstarted_home
-from bflnode.node.state.stored_chain import has_store
 from bflnode.node.testnets.one_dataset import trial_folder
 from bflnode.storage.errors import StorageError
 from tests.node.privacy.sites import Site

@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from bflnode.node import wait_notices
-from bflnode.node.operations import sending, waiting
-from bflnode.node.operations.errors import NotReadyError
+from bflnode.node.actions import sending, waiting
+from bflnode.node.actions.errors import NotReadyError
 from bflnode.node.queries.reader import Reader
+from bflnode.node.support import wait_notices
 from tests.waiting import DEADLINE_S
 
 

@@ -21,10 +21,10 @@ from bflnode.consensus.state.tables import all_tasks
 from bflnode.consensus.state.task_tables import VALUATIONS
 from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.node.keys.sealing import seal
-from bflnode.node.workers.aggregation_jobs import AggregationFiles, aggregate_job
-from bflnode.node.workers.coalition_jobs import coalitions_job, round_files
-from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import CoalitionsResult, Job, Result
+from bflnode.node.workers.aggregation.coalitions import coalitions_job, round_files
+from bflnode.node.workers.aggregation.job_planning import AggregationFiles, aggregate_job
+from bflnode.node.workers.handlers import run_job
+from bflnode.node.workers.jobs import CoalitionsResult, Job, Result
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.ended import QUICK_TERMS
 

@@ -26,7 +26,7 @@ def test_the_command_refuses_another_system_without_importing_unix_modules(syste
         "-c",
         "import importlib.metadata, sys\n"
         "sys.modules.update(dict.fromkeys(['fcntl', 'resource', 'pwd', 'termios', 'ctypes']))\n"
-        f"from bflnode.node.program import main; sys.platform = {system!r}; main()",
+        f"from bflnode.node.cli.__main__ import main; sys.platform = {system!r}; main()",
     )
 
     assert (result.returncode, result.stderr) == (1, f"bflnode: only Linux is supported: {ADVICE}\n")

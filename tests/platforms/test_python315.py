@@ -61,7 +61,7 @@ for line in (b"# coding: hex", b"# coding: raw_unicode_escape \\u", b"# coding: 
 
 RELOADED = r"""
 import importlib, inspect, pathlib, sys
-from bflnode.node.studies.source_lookup import _source_of
+from bflnode.node.studies.capture.source_lookup import _source_of
 
 sys.path.insert(0, ".")
 file = pathlib.Path("edited.py")

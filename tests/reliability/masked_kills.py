@@ -18,8 +18,8 @@ from bflnode.node import daemon
 from bflnode.node.config.home import Home
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.privacy.held import HeldFiles, own_model_path
+from bflnode.node.privacy.ledger import Event, PrivacyLedger
 from bflnode.node.privacy.outputs.masking import MaskingClient
-from bflnode.node.state.privacy_ledger import Event, PrivacyLedger
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import TestnetOptions
 from bflnode.node.testnets.homes import make_testnet

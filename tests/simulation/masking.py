@@ -26,8 +26,8 @@ from bflnode.fl.sums import ring
 from bflnode.node.duties.client import ClientDuties
 from bflnode.node.privacy.accounting import budget
 from bflnode.node.privacy.disclosure import cohorts, exact
+from bflnode.node.privacy.ledger import Approval, Event
 from bflnode.node.privacy.outputs import masking
-from bflnode.node.state.privacy_ledger import Approval, Event
 from tests.consensus.economy.contract_harness import cancel
 
 from .masking_world import Site, World

@@ -33,15 +33,15 @@ from bflnode.node.config.home import Home, write_seed
 from bflnode.node.duties.client import ClientDuties
 from bflnode.node.duties.context import DutyContext
 from bflnode.node.duties.errors import CannotFulfilError
+from bflnode.node.journal import Journal
+from bflnode.node.owner.importing import store_dataset
 from bflnode.node.privacy.context import OPEN, ContextReader, GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.policy import Policy
-from bflnode.node.state.journal import Journal
+from bflnode.node.workers.handlers import run_job
+from bflnode.node.workers.jobs import StatisticJob
 from bflnode.node.workers.sum_jobs import sum_task
-from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import StatisticJob
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import ORDER, TERMS, accept, network, publish
 from tests.node.privacy import sites as tables

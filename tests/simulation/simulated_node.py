@@ -44,7 +44,7 @@ from bflnode.node.bft.late_precommits import PATIENCE_MS, DecidedVotes
 from bflnode.node.bft.mempool import Mempool, by_priority
 from bflnode.node.bft.message_filter import LatePrecommit, MessageFilter, ProposalChecks, verify_message
 from bflnode.node.bft.quorum_wait import SHARE_FOR_GONE, is_in_vain
-from bflnode.node.state.recovery import why_silent
+from bflnode.node.chain.recovery import why_silent
 from bflnode.storage.errors import StorageError
 from bflnode.storage.signer_wal import SignerWal, SignerWalError
 

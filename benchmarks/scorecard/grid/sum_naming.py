@@ -7,7 +7,7 @@ from zlib import crc32
 
 import numpy as np
 
-from bflnode.node.state._disagreement import MIN_SITES, named_index
+from bflnode.node.findings.disagreement import MIN_SITES, named_index
 
 from .sum_cells import Row
 from .sum_sites import draw, reversed_outcome

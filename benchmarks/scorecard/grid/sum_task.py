@@ -33,10 +33,10 @@ from bflnode.fl.sums.table_outputs import OUTPUTS
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.node.experiments.chain import ChainSetup, Offer, Registration
-from bflnode.node.state._disagreement import registered_counts
+from bflnode.node.findings.disagreement import registered_counts
 from bflnode.node.tasks.assembly import resolve_settings, task_inputs
+from bflnode.node.tasks.entry_points import PUBLISHED
 from bflnode.node.tasks.task_file import TaskSettings
-from bflnode.node.tasks.venues import PUBLISHED
 from bflnode.node.workers.sum_jobs import sum_task
 
 from .sum_ledger import Claim, SumChain

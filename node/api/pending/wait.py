@@ -7,8 +7,8 @@ from functools import partial
 
 from bflnode.node.api.errors import ElsewhereError, UnreachableError
 from bflnode.node.api.wait_types import Kind, PendingWork, TaskProgress, WorkItem, phase_text
-from bflnode.node.formatting import printable
-from bflnode.node.wait_notices import NOTICE_S, RECONNECT_S, Notify, WaitLines
+from bflnode.node.support.formatting import printable
+from bflnode.node.support.wait_notices import NOTICE_S, RECONNECT_S, Notify, WaitLines
 
 from .work import BASELINE, FINAL_SCORES, PERSONALISATION, ROUND_SCORES, ROUNDS
 

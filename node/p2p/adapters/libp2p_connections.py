@@ -52,10 +52,8 @@ from libp2p.peer.id import ID
 from libp2p.transport.exceptions import OpenConnectionError
 from multiaddr import Multiaddr
 
+from bflnode.node.p2p.transport.connection_gater import ConnectionGater
 from bflnode.node.p2p.transport.failures import shielded
-from bflnode.node.p2p.transport.gate import (
-    ConnectionGater,
-)
 from bflnode.node.p2p.transport.hosts import source_of
 from bflnode.node.p2p.transport.libp2p_streams import CLOSE_TIMEOUT_S
 from bflnode.node.p2p.transport.yamux import (

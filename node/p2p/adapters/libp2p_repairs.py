@@ -40,8 +40,8 @@ from libp2p.tools.anyio_service.stats import Stats, TaskStats
 from multiaddr import Multiaddr
 
 from bflnode.node.config.proxy import Proxy
+from bflnode.node.p2p.transport.connection_gater import ConnectionGater
 from bflnode.node.p2p.transport.failures import LIBRARY_FAILURES
-from bflnode.node.p2p.transport.gate import ConnectionGater
 from bflnode.node.p2p.transport.libp2p_streams import reset_stream
 from bflnode.node.p2p.transport.memory import ConnectionMemory
 from bflnode.node.p2p.transport.records import LARGE_RECORDS_PROTOCOL, has_aes_instructions

@@ -18,11 +18,11 @@ from libp2p.transport.tcp.tcp import TCP, TCPListener
 from multiaddr import Multiaddr
 
 from bflnode.node.config.proxy import Proxy
-from bflnode.node.exception_groups import unwrapped_errors
 from bflnode.node.p2p.transport.addresses import HOST_PROTOCOLS, host_and_port
 from bflnode.node.p2p.transport.congestion import tune_socket
 from bflnode.node.p2p.transport.hosts import host_part, plain_host, source_of
 from bflnode.node.p2p.transport.tunnel import ProxyError, connect_with_fallback, open_tunnel
+from bflnode.node.support.exception_groups import unwrapped_errors
 
 FAMILIES = {"dns": socket.AF_UNSPEC, "dns4": socket.AF_INET, "dns6": socket.AF_INET6}
 """What a name in a multiaddr may stand for."""

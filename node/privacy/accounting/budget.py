@@ -15,7 +15,7 @@ from bflnode.fl.tables.views.derivation import NotDerivableError
 from bflnode.node.privacy.context import NO_TASK, GateContext, TaskView
 from bflnode.node.privacy.datasets.sent_data import Sent, sent_without_noise
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
+from bflnode.node.privacy.ledger import Event, LedgerEntry
 
 from .history import IMPORT_NOTE
 

@@ -3,12 +3,12 @@
 from collections.abc import Iterator
 
 from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.journal import Journal
 from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import has_always_had_ledger
 from bflnode.node.privacy.guarantee import has_fixed_delta
-from bflnode.node.state.journal import Journal
-from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
+from bflnode.node.privacy.ledger import Approval, Event, LedgerEntry
 
 IMPORT_NOTE = "imported from an earlier version"
 

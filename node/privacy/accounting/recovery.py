@@ -10,7 +10,7 @@ from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.sent_data import Sent, sent_without_noise
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.withdrawal_checks import finish_withdrawal
-from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
+from bflnode.node.privacy.ledger import Approval, Event, LedgerEntry
 
 from .budget import (
     EVERY_BUDGET,

@@ -4,7 +4,7 @@ It is a privacy ledger entry with the dataset's version, so it holds in every ta
 """
 
 from bflnode.fl.data.samples import DatasetError
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
+from bflnode.node.privacy.ledger import Event, LedgerEntry
 
 from .store import DatasetStore
 

@@ -5,10 +5,10 @@ The warning is for the owner only. Functions raise as `DatasetStore` does.
 
 from collections.abc import Sequence
 
-from bflnode.node.formatting import listed, short
+from bflnode.node.chain.model_sources import MayHaveTrained, model_sources, possible_sources, uses_initial_model
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.guarantee import is_of_table
-from bflnode.node.state.model_sources import MayHaveTrained, model_sources, possible_sources, uses_initial_model
+from bflnode.node.support.formatting import listed, short
 
 from .store import DatasetStore
 from .used_data import used_data

@@ -23,7 +23,7 @@ from bflnode.fl.tables.schemas.mapping import mapping_beside
 from bflnode.fl.tables.schemas.stored_mapping import StoredMapping
 from bflnode.fl.tables.schemas.translation import without_left_out
 from bflnode.fl.tables.values.table import Table, name_key
-from bflnode.node.data.datasets import TABLE, summary
+from bflnode.node.ingest.summary import TABLE, summary
 
 from .store import DatasetStore
 

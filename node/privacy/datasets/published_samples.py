@@ -22,7 +22,7 @@ from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.home import KEY_MODE
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.held import ensure_folder
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.privacy.ledger import Event
 from bflnode.storage.durable import is_regular_file, matching_paths, write_durably
 from bflnode.storage.errors import disk_errors
 

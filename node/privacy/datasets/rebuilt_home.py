@@ -21,11 +21,11 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.state.membership import governance, lineage
 from bflnode.consensus.state.tree import StateReader
-from bflnode.node.clock import now_ms
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.node.privacy.context import GateContext, TaskView
+from bflnode.node.privacy.ledger import Approval, Event, LedgerEntry
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
+from bflnode.node.support.clock import now_ms
 from bflnode.storage.durable import TEMPORARY_SUFFIX, atomic_file, sync_folder
 from bflnode.storage.errors import disk_errors
 

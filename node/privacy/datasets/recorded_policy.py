@@ -2,8 +2,8 @@
 
 import re
 
+from bflnode.node.privacy.ledger import Event, LedgerEntry, PrivacyLedger
 from bflnode.node.privacy.policy import Policy
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry, PrivacyLedger
 
 _NOTE = re.compile(
     r"privacy (?P<privacy>\w+); requesters: (?:any|(?P<requesters>[^;]+))"

@@ -4,8 +4,8 @@ from pydantic import BaseModel, ConfigDict
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.dp.accounting import delta_for, epsilon_at
-from bflnode.node.formatting import listed, short
 from bflnode.node.privacy.context import GateContext
+from bflnode.node.support.formatting import listed, short
 
 from .sent_data import Sent, sent_without_noise
 

@@ -9,9 +9,9 @@ from bflnode.fl.data.samples import Shard, read_npz
 from bflnode.fl.tables.checks.changes import REPEATED
 from bflnode.fl.tables.schemas.mapping import NO_UNIT, declares_no_unit
 from bflnode.fl.tables.schemas.stored_mapping import without_no_unit
-from bflnode.node.data.datasets import MAX_REMEMBERED
+from bflnode.node.ingest.summary import MAX_REMEMBERED
+from bflnode.node.privacy.ledger import LedgerEntry
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import LedgerEntry
 from bflnode.storage.durable import is_regular_file
 
 

@@ -9,7 +9,7 @@ from enum import StrEnum
 
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.guarantee import is_of_table
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
+from bflnode.node.privacy.ledger import Event, LedgerEntry
 
 
 class Sent(StrEnum):

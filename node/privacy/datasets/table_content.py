@@ -7,9 +7,9 @@ from pathlib import Path
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.views import content
-from bflnode.node.data.datasets import MAX_REMEMBERED, summary
+from bflnode.node.ingest.summary import MAX_REMEMBERED, summary
 from bflnode.node.privacy.context import TaskView
-from bflnode.node.state.privacy_ledger import LedgerEntry
+from bflnode.node.privacy.ledger import LedgerEntry
 
 from .store import DatasetStore, version_of
 

@@ -16,7 +16,7 @@ from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.context import TaskView
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry, PrivacyLedger
+from bflnode.node.privacy.ledger import Event, LedgerEntry, PrivacyLedger
 from bflnode.storage.durable import is_regular_file, matching_paths
 
 from .rebuilt_home import load_origin

@@ -14,11 +14,11 @@ from dataclasses import asdict, replace
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.linkage.row_matching import NOBODY, without_rows
 from bflnode.node.api.learning_types import Json
-from bflnode.node.clock import now_ms
 from bflnode.node.config.testnet_notes import delete_notes
+from bflnode.node.privacy.actors import current_actor
 from bflnode.node.privacy.held import site_model_patterns
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.actors import current_actor
+from bflnode.node.support.clock import now_ms
 
 from .rebuilt_home import record_restore
 from .store import DatasetStore

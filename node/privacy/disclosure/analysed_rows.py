@@ -11,8 +11,8 @@ from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
+from bflnode.node.privacy.ledger import LedgerEntry
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import LedgerEntry
 from bflnode.storage.durable import is_regular_file
 
 from .requests import analysis_task

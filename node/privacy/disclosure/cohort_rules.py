@@ -10,15 +10,15 @@ from collections.abc import Iterator, Sequence
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.tables.views.derivation import listed
+from bflnode.node.chain.participation import NOT_NAMED
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.table_content import empty_columns, has_rows
 from bflnode.node.privacy.datasets.used_data import used_data
 from bflnode.node.privacy.guarantee import is_of_table
+from bflnode.node.privacy.ledger import Event, LedgerEntry
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.participation import NOT_NAMED
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 from .cohorts import names_text, release_event, released_cohort, site_accounts, strangers
 from .consent import approve_command, latest_approval

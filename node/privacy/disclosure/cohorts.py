@@ -6,12 +6,12 @@ from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.config.account_names import known_names, stored_chain_names
 from bflnode.node.config.home import Home
-from bflnode.node.formatting import SHORT_ID
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import used_data
+from bflnode.node.privacy.ledger import Event, LedgerEntry
 from bflnode.node.privacy.policy import Policy, PolicyError
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
+from bflnode.node.support.formatting import SHORT_ID
 
 _SUMMED = (Event.MASKED, Event.METRIC)
 """The releases of a masked task that name their cohort."""

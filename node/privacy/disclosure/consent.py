@@ -13,8 +13,8 @@ from bflnode.fl.formulas.plan import Analysis
 from bflnode.node.privacy.budget_text import SITE_FIGURES
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.ledger import Approval, Event, LedgerEntry
 from bflnode.node.privacy.policy import Policy, PolicyError
-from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
 
 from .filters import check_small_filters, filter_texts
 from .requests import Request, request_of

@@ -40,8 +40,8 @@ from bflnode.fl.tables.views.derivation import listed
 from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.ledger import PIN, Event, LedgerEntry
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import PIN, Event, LedgerEntry
 
 from .cohorts import released_cohort
 from .exact import has_row_sets, is_evaluation, other_analyses

@@ -22,15 +22,15 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, selection_of
 from bflnode.fl.analyses.differencing.pins import OTHER_TIMES
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS
-from bflnode.node.data.datasets import MAX_REMEMBERED, OTHER_SCHEMA, summary
+from bflnode.node.ingest.summary import MAX_REMEMBERED, OTHER_SCHEMA, summary
 from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.sent_data import sent_without_noise
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.datasets.used_data import used_data
 from bflnode.node.privacy.guarantee import is_of_table
+from bflnode.node.privacy.ledger import PIN, Event, LedgerEntry
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import PIN, Event, LedgerEntry
 from bflnode.node.workers.sum_jobs import sum_task
 
 from .analysed_rows import analysed_rows

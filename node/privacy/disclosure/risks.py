@@ -10,8 +10,8 @@ from types import MappingProxyType
 
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.ledger import Event, LedgerEntry
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 CHANGED_DATA = "changed-data"
 REPEATED_QUERY = "repeated-query"

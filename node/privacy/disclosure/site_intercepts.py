@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from bflnode.fl.tables.schemas.columns import comparable
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.ledger import Event, LedgerEntry
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 from .cohorts import released_cohort
 from .requests import RequestedAnalysis, request_of

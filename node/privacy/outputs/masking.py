@@ -27,7 +27,6 @@ from bflnode.consensus.rounds.duties import CohortMember, MaskUpdate, ReleaseUpd
 from bflnode.fl.sums.noise import noisy_words, variance_share
 from bflnode.fl.sums.ring import Words
 from bflnode.fl.sums.site_vector import parse_statistic, update_words
-from bflnode.node.clock import now_ms
 from bflnode.node.privacy.accounting.budget import round_cost
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
@@ -35,7 +34,8 @@ from bflnode.node.privacy.disclosure.cohorts import full_noise_reason, relies_on
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import update_share
 from bflnode.node.privacy.held import HeldFiles
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
+from bflnode.node.privacy.ledger import Event, LedgerEntry
+from bflnode.node.support.clock import now_ms
 from bflnode.storage.blob_files import read_pieces
 from bflnode.storage.durable import is_present
 from bflnode.storage.errors import disk_errors

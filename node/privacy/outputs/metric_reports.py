@@ -25,14 +25,14 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import held_out, unit_count
 from bflnode.fl.dp.accounting import noise_from
 from bflnode.fl.scoring.site_metric import metric_bound
-from bflnode.node.data.datasets import MAX_REMEMBERED, summary
+from bflnode.node.ingest.summary import MAX_REMEMBERED, summary
 from bflnode.node.privacy.accounting.budget import last_registration, round_cost
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.gate import Gate, ReleasePlan
 from bflnode.node.privacy.guarantee import METRIC_SHARE
 from bflnode.node.privacy.held import HeldFiles
+from bflnode.node.privacy.ledger import Event, LedgerEntry
 from bflnode.node.privacy.policy import Policy
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 
 from .masks import KEY_BYTES, masked_report, public_key, view_of
 

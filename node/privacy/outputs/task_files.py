@@ -24,8 +24,8 @@ from bflnode.node.privacy.datasets.used_data import UsedData
 from bflnode.node.privacy.datasets.withdrawal import has_withdrawn_people
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.ledger import RELEASES, Event, LedgerEntry
 from bflnode.node.privacy.policy import PolicyError, load_policies
-from bflnode.node.state.privacy_ledger import RELEASES, Event, LedgerEntry
 
 from .supplied_files import SuppliedFiles, SuppliedModel
 

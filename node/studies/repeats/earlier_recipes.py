@@ -13,7 +13,7 @@ from bflnode.fl.data.manifest import recipe_architecture
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.node.config.home import Home
-from bflnode.node.studies.source_lookup import library_path
+from bflnode.node.studies.capture.source_lookup import library_path
 
 _NAME_IMPORT = re.compile(r"from (?P<module>bflnode[\w.]*) import (?P<name>\w+)(?: as (?P<alias>\w+))?")
 

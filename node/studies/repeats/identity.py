@@ -20,7 +20,7 @@ from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.support.text_file import parse_json
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home, expanded
-from bflnode.node.data._examples import PREFIX, split_source
+from bflnode.node.ingest.examples import PREFIX, split_source
 from bflnode.node.tasks.task_file import flatten
 from bflnode.storage.durable import is_present, sync_folder
 from bflnode.storage.errors import disk_errors

@@ -18,10 +18,10 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.fl.tensors.sketch import is_same_fingerprint
+from bflnode.node.actions.prediction.local_models import task_records
+from bflnode.node.actions.publishing.review import has_settings_of, publishes_draft
 from bflnode.node.api.learning_types import Task
 from bflnode.node.config.home import Home
-from bflnode.node.operations.local_models import task_records
-from bflnode.node.operations.review import has_settings_of, publishes_draft
 from bflnode.node.queries.reader import Reader
 from bflnode.node.tasks.publish import Draft
 from bflnode.storage.blob_store import BlobStore

@@ -13,25 +13,25 @@ from typing import Any
 from bflnode.fl.models.forest import TREES
 from bflnode.fl.models.gam import GAM
 from bflnode.fl.scoring.mean_check import differs_notably
-from bflnode.node.api.comparison_text import baseline, is_withheld
-from bflnode.node.api.site_model_text import CLIPPED_MEAN, means_text
 from bflnode.node.api.site_model_types import LOCAL_ONLY, NextStep
-from bflnode.node.api.site_scores import common_next_step, commonest_step, scored_metrics
 from bflnode.node.config.home import HomeError, expanded
-from bflnode.node.formatting import listed
-from bflnode.node.founding.sites import NETWORK_FILE, SiteNetworkOptions, stated_settings
-from bflnode.node.state.next_step import MIN_TREE_SITES, has_levelled_off
+from bflnode.node.membership.founding.sites import NETWORK_FILE, SiteNetworkOptions, stated_settings
+from bflnode.node.models.next_step import MIN_TREE_SITES, has_levelled_off
+from bflnode.node.reports.comparison_text import baseline, is_withheld
+from bflnode.node.reports.site_model_text import CLIPPED_MEAN, means_text
+from bflnode.node.reports.site_scores import common_next_step, commonest_step, scored_metrics
+from bflnode.node.support.formatting import listed
 from bflnode.node.tasks.task_file import AUTO, flatten, nest
-from bflnode.node.testnets._advised_model import (
+from bflnode.node.testnets.advised_model import (
     advised_verdicts,
     advises_global_model,
     sites_ahead,
     sites_gap_text,
     trailed_kind,
 )
-from bflnode.node.testnets._likely_cause import is_mismatch_the_cause, label_mismatch, unscreened_fault
 from bflnode.node.testnets.demo_summary import Json
 from bflnode.node.testnets.folder import TestnetOptions
+from bflnode.node.testnets.likely_cause import is_mismatch_the_cause, label_mismatch, unscreened_fault
 from bflnode.node.testnets.trial_summary import main_metric
 
 from .choice import settings_conflict

@@ -9,15 +9,15 @@ from bflnode.fl.images.folder import MODEL_SIDE
 from bflnode.fl.models.forest import TREES
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
-from bflnode.node.founding.sites import model_settings
-from bflnode.node.state.next_step import tree_depth, trees_obstacle
+from bflnode.node.membership.founding.sites import model_settings
+from bflnode.node.models.next_step import tree_depth, trees_obstacle
 from bflnode.node.task_profile import can_scale_sums
-from bflnode.node.tasks._default_model import with_table_model
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import with_default_participants
+from bflnode.node.tasks.default_model import with_table_model
+from bflnode.node.tasks.entry_points import TRIAL
 from bflnode.node.tasks.sums import method_of
 from bflnode.node.tasks.task_file import flatten, nest
-from bflnode.node.tasks.venues import TRIAL
 from bflnode.node.testnets.faulty_nodes import unscalable_text
 from bflnode.node.testnets.task import flag_spelling
 

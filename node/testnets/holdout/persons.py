@@ -16,10 +16,10 @@ from bflnode.fl.tables.schemas.mapping import mapping_beside
 from bflnode.fl.tables.schemas.persons import likely_persons, persons_across_sites
 from bflnode.fl.tables.schemas.translation import NOTHING, translated_labels
 from bflnode.fl.tables.values.table import Table
-from bflnode.node.data.datasets import TABLE
-from bflnode.node.founding.introducing import founders_data, learnt_first
-from bflnode.node.founding.network_file import Agreement
-from bflnode.node.founding.sites import Site, SiteNetworkOptions
+from bflnode.node.ingest.summary import TABLE
+from bflnode.node.membership.founding.introducing import founders_data, learnt_first
+from bflnode.node.membership.founding.network_file import Agreement
+from bflnode.node.membership.founding.sites import Site, SiteNetworkOptions
 
 
 def read_with_persons(

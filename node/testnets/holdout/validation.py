@@ -15,10 +15,10 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.node.config.home import Home
-from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
-from bflnode.node.duties.requester import SealKeys
-from bflnode.node.founding.introducing import learnt_first
-from bflnode.node.founding.network_file import Agreement, TrialValidation, provisional_task
+from bflnode.node.duties.seal_keys import SealKeys
+from bflnode.node.ingest.summary import MAX_SAMPLE_FILES_BYTES
+from bflnode.node.membership.founding.introducing import learnt_first
+from bflnode.node.membership.founding.network_file import Agreement, TrialValidation, provisional_task
 from bflnode.node.privacy.datasets.published_samples import save_sample_record
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, samples_for, seal_validation

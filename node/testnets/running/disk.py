@@ -4,8 +4,8 @@ import logging
 
 from bflnode.consensus.chain.terms import selection_of
 from bflnode.node.config.home import HomeError
-from bflnode.node.formatting import size_text
-from bflnode.node.runtime.health import NEARLY_FULL_BYTES
+from bflnode.node.runtime.health.findings import NEARLY_FULL_BYTES
+from bflnode.node.support.formatting import size_text
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.sizing import footprint
 from bflnode.node.testnets.folder import Testnet

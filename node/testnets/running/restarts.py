@@ -3,12 +3,12 @@
 import time
 from collections import Counter
 
-from bflnode.node.formatting import listed
 from bflnode.node.log_reading import log_tail
+from bflnode.node.support.formatting import listed
+from bflnode.node.support.wait_notices import Notify
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import Testnet
 from bflnode.node.testnets.processes import TestnetError
-from bflnode.node.wait_notices import Notify
 from bflnode.storage.home_lock import running_pid
 
 MAX_RESTARTS = 3

@@ -34,8 +34,8 @@ from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.compression import MAGIC
 from bflnode.fl.tensors.weights import CLASS_COUNTS, DType, TensorSpec, TensorTable, parse, serialize
-from bflnode.node.workers import worker_protocol as jobs
-from bflnode.node.workers.worker_jobs import run_job
+from bflnode.node.workers import jobs as jobs
+from bflnode.node.workers.handlers import run_job
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.rounds.test_selection import in_edition, metrics, play, play_history
 from tests.fl.recipes.modules import module_recipe

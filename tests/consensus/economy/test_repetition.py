@@ -14,8 +14,8 @@ from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.state.membership import pool_amount
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.consensus.validators.leaders import current_leader
+from bflnode.node.models.retention import Retention
 from bflnode.node.queries.references import find_task
-from bflnode.node.state.retention import Retention
 from tests.consensus.governance.test_upgrade import signed
 from tests.consensus.harness import Harness, at_phase, opened
 

@@ -5,7 +5,7 @@ import pytest
 from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.node.state.outdated_tasks import outdated_reason
+from bflnode.node.chain.outdated_tasks import outdated_reason
 from tests.consensus.governance.test_upgrade import signed
 from tests.consensus.harness import Harness
 

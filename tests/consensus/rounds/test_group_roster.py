@@ -11,7 +11,7 @@ from bflnode.consensus.chain.transaction import TaskPause
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.rounds.clustering.cluster_count import MAX_ABSENCE, cluster_history
 from bflnode.consensus.rounds.clustering.roster import ResultSource, Roster, place_uncompared, result_source
-from bflnode.node.data.joint_model import JointSource
+from bflnode.node.workers.aggregation.joint_model import JointSource
 from tests.consensus.deciding import decision, removal, replace_key
 from tests.consensus.economy.contract_harness import TERMS, network
 from tests.consensus.harness import blob

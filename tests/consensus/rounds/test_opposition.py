@@ -15,7 +15,7 @@ from bflnode.consensus.chain.transaction import screened_body
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.rounds.screening.verdicts import context_for, screen_updates
 from bflnode.fl.aggregate.screening import measure_fully
-from bflnode.node.runtime.screening_health import ScreeningLog
+from bflnode.node.runtime.health.screening_health import ScreeningLog
 from tests.consensus.economy.contract_harness import TERMS, ordered
 
 from .test_screening import FOUR, findings, letters
@@ -160,7 +160,7 @@ def test_further_measurements_must_fit_the_round():
 
 
 def test_each_cause_warns_once_per_episode(caplog, monkeypatch):
-    monkeypatch.setattr("bflnode.node.runtime.screening_health.CLEAN_ROUNDS", 2)
+    monkeypatch.setattr("bflnode.node.runtime.health.screening_health.CLEAN_ROUNDS", 2)
     harness, log, counts = ordered(TERMS, FOUR, rounds=7), ScreeningLog(), []
     log.follow(harness.tree, harness.account(0))
     for number, updates in enumerate([FLIPPED, LEARNING, FLIPPED, LEARNING, LEARNING, FLIPPED, LEARNING], 1):

@@ -19,11 +19,11 @@ from bflnode.consensus.economy.reputation import present_entry
 from bflnode.consensus.rounds.screening.verdicts import MEDIAN_CLIP_MULTIPLE, context_for, screen_updates
 from bflnode.consensus.state.tables import SETTLED, settled_key
 from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
+from bflnode.node.chain.participation import task_notes
 from bflnode.node.queries.rounds import clusters_json, round_json
 from bflnode.node.queries.task_remarks import left_out_cautions
-from bflnode.node.runtime.duty_health import task_findings
-from bflnode.node.runtime.screening_health import ScreeningLog
-from bflnode.node.state.participation import task_notes
+from bflnode.node.runtime.health.duty_health import task_findings
+from bflnode.node.runtime.health.screening_health import ScreeningLog
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.deciding import replace_key
 from tests.consensus.economy.contract_harness import (

@@ -19,7 +19,7 @@ from bflnode.fl.dp.accounting import task_cost
 from bflnode.node.privacy.gate import MIN_ROUND_SHARE
 from bflnode.node.privacy.guarantee import METRIC_SHARE
 from bflnode.node.queries.task_remarks import left_out_cautions
-from bflnode.node.runtime.screening_health import requester_findings, screening_findings
+from bflnode.node.runtime.health.screening_health import requester_findings, screening_findings
 from tests.consensus.deciding import replace_key
 from tests.consensus.economy.contract_harness import ORDER, VALUED_TERMS, accept, network, ordered, publish
 from tests.consensus.harness import blob

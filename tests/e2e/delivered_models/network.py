@@ -11,12 +11,12 @@ from bflnode import studies
 from bflnode.consensus.chain.task import Phase
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.node.api.site_scores import is_scoring
+from bflnode.node.actions.datasets import open_datasets
 from bflnode.node.config.settings import change_settings
-from bflnode.node.operations.datasets import open_datasets
-from bflnode.node.privacy.owner.importing import store_dataset
+from bflnode.node.owner.importing import store_dataset
 from bflnode.node.privacy.policy import Policy
 from bflnode.node.queries.reader import connect
+from bflnode.node.reports.site_scores import is_scoring
 from bflnode.node.testnets.folder import free_ports
 from bflnode.node.testnets.site_data import read_sites
 from tests.e2e.delivered_models.kinds import NOTEBOOKS, TOPICS, Kind, notebook, save_data, save_recipes

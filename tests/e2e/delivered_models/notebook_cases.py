@@ -16,7 +16,7 @@ from torch.utils.data import default_collate
 
 from bflnode.datasets import load_shard
 from bflnode.fl.data.stored_samples import read_samples
-from bflnode.node.operations.local_models import own_data
+from bflnode.node.actions.prediction.local_models import own_data
 from bflnode.node.queries.reader import connect
 from tests.e2e.delivered_models.kinds import KINDS, notebook
 from tests.e2e.delivered_models.ways_out import Samples, Ways

@@ -17,7 +17,7 @@ from tokenizers import Tokenizer
 
 import bflnode
 from bflnode.datasets import load_shard
-from bflnode.node.operations.local_models import own_data
+from bflnode.node.actions.prediction.local_models import own_data
 from bflnode.node.queries.reader import connect
 from bflnode.studies import connect as connect_notebook
 from tests.e2e.delivered_models.kinds import KINDS, NOTEBOOKS, TOPICS

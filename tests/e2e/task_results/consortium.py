@@ -12,7 +12,7 @@ from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.chain.transaction import Body, TaskCancel, TaskPublish, sign_transaction
 from bflnode.consensus.state.tables import running_rounds
 from bflnode.node import daemon
-from bflnode.node.commands.console.sending import hand_in
+from bflnode.node.cli.console.sending import hand_in
 from bflnode.node.config.settings import change_settings
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.queries.reader import connect

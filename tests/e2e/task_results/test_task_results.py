@@ -20,7 +20,7 @@ import pytest
 
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.fl.aggregate.registry import STRATEGIES
-from bflnode.node.commands.proofs.proof import ANCHOR_KEYS
+from bflnode.node.cli.proofs.proof import ANCHOR_KEYS
 from bflnode.node.queries.reader import connect
 from bflnode.storage.blob_store import BlobStore
 from tests.e2e.task_results.consortium import REQUESTER, SITES, WITNESS, Consortium, wait

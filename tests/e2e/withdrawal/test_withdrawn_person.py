@@ -17,9 +17,9 @@ from bflnode.fl.linkage.row_matching import identifier_hashes
 from bflnode.fl.models.model_file import read_model
 from bflnode.fl.recipes.carried_code import carried_files
 from bflnode.fl.tensors.weights import SIZE_PREFIX
-from bflnode.node.api.site_scores import is_scoring
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import connect
+from bflnode.node.reports.site_scores import is_scoring
 from bflnode.node.studies.training_request import training_settings
 from tests.e2e.test_first_year import ask, do, home
 from tests.e2e.withdrawal.hospitals import KINDS, SIDE, SITE, Hospitals

@@ -14,8 +14,8 @@ from bflnode.fl.aggregate.server_optimiser import Step
 from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.tensors.weights import DType, TensorSpec, parse, serialize
+from bflnode.node.workers.jobs import OptimiserStep
 from bflnode.node.workers.optimiser_jobs import take_step
-from bflnode.node.workers.worker_protocol import OptimiserStep
 
 PYTHON = os.environ.get("FLOWER_PYTHON", f"{sys.prefix}/flower/bin/python")
 SHAPES = {"a": (3, 4), "big": (70_001,), "scalar": ()}

@@ -10,7 +10,7 @@ import bflnode
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.data.model_files import content_id, with_description
+from bflnode.node.models.model_files import content_id, with_description
 
 NAMES = ("no", "yes")
 WEIGHTS = serialize({"decision.bias": np.log([1, 3], dtype="f"), "decision.weight": np.zeros((2, 1), "f")})

@@ -11,7 +11,7 @@ from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, joined, l
 from bflnode.fl.data.splitting import all_records, is_split_by, split_by_key, unit_count
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import split_off_tests
-from bflnode.node.data.ingest import read_shard
+from bflnode.node.ingest.source import read_shard
 
 KEYS = [bytes([number]) for number in range(40)]
 

@@ -10,7 +10,7 @@ from bflnode.fl.images.intensity import Intensity, to_uint8
 from bflnode.fl.loaders.datasets import DatasetError, load
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.serving.unlabelled import read_unlabelled
-from bflnode.node.data.ingest import DataRequirements, DataSource, load_options
+from bflnode.node.ingest.source import DataRequirements, DataSource, load_options
 from tests.fl.images.test_folder import write_tree
 from tests.fl.scans import dicom, scan
 

@@ -14,7 +14,7 @@ from bflnode.fl.tables.gam_columns import gam_columns
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.data.model_files import content_id, with_description
+from bflnode.node.models.model_files import content_id, with_description
 
 MARKUP = "</text><script>&\"'"
 COLUMNS = (

@@ -14,7 +14,7 @@ from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.sums.gam.local import tuned_gam
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.fl.tensors.weights import parse, serialize
-from bflnode.node.data.model_files import export_program, load_model
+from bflnode.node.models.model_files import export_program, load_model
 from tests.fl.models.gam_models import (
     COLUMNS,
     described,

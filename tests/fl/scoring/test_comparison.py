@@ -10,7 +10,7 @@ from sklearn.calibration import calibration_curve
 
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.scoring.comparison import CalibrationBin, compare, mean_comparison
-from bflnode.node.api.comparison_text import verdict
+from bflnode.node.reports.comparison_text import verdict
 
 DRAW = np.random.default_rng(0)
 ODDS = DRAW.normal(-2, 1.5, 1000)

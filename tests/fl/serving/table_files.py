@@ -9,7 +9,7 @@ from bflnode.fl.models.forest import BINS, packed
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.data.model_files import content_id, with_description
+from bflnode.node.models.model_files import content_id, with_description
 from tests.fl.models.gam_models import random_model, with_linear_terms
 
 COLUMNS = (

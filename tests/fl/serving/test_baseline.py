@@ -12,7 +12,7 @@ from bflnode.fl.scoring.evaluation import log_probabilities
 from bflnode.fl.scoring.verdict import Measured
 from bflnode.fl.serving import baseline
 from bflnode.fl.serving.baseline import fit_baseline, fit_linear, on_all_rows, validation_folds
-from bflnode.node.api import comparison_text as text
+from bflnode.node.reports import comparison_text as text
 
 
 @pytest.fixture(autouse=True)

@@ -26,7 +26,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.data.model_files import content_id, with_description
+from bflnode.node.models.model_files import content_id, with_description
 from tests.fl.serving.test_export import module_of
 from tests.node.command_line import complaint, read, run
 

@@ -16,7 +16,7 @@ from bflnode.fl.serving.unlabelled import Unlabelled, read_unlabelled
 from bflnode.fl.tables.loading import MisfitError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse, serialize
-from bflnode.node.data.prediction_file import save_predictions
+from bflnode.node.models.prediction_file import save_predictions
 
 SCHEMA = Schema.from_document(
     {

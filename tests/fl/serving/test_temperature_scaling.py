@@ -10,7 +10,7 @@ from scipy.special import softmax
 import bflnode
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.model_file import ModelDescription
-from bflnode.node.data.model_files import content_id, with_description
+from bflnode.node.models.model_files import content_id, with_description
 from tests.installation import ROOT
 
 CLASSES = ("mug", "bike", "mouse", "keyboard")

@@ -10,7 +10,7 @@ from bflnode.fl.tables.draft.draft_options import DraftOptions
 from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.loading import TableOptions, load_table
 from bflnode.fl.tables.sites import common_schema, parted
-from bflnode.node.founding.sites import SiteNetworkOptions, draft_options, model_settings
+from bflnode.node.membership.founding.sites import SiteNetworkOptions, draft_options, model_settings
 from tests.fl.tables.tables import csv_of, table_of
 
 TREES = DraftOptions(for_trees=True)

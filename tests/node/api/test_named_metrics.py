@@ -12,12 +12,12 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.fl.tensors.weights import DType, TensorSpec, serialize
 from bflnode.node.api.named_metrics import format_metric, stage_metrics
-from bflnode.node.api.site_model_text import score_headings
-from bflnode.node.commands.console.measures import metric_cell
-from bflnode.node.pages.chart import chart
+from bflnode.node.cli.console.measures import metric_cell
+from bflnode.node.dashboard.chart import chart
+from bflnode.node.journal import Journal
+from bflnode.node.reports.site_model_text import score_headings
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import PublicMethods
-from bflnode.node.state.journal import Journal
 from tests.consensus.economy.contract_harness import VALUED_TERMS, accept, cancel
 from tests.node.command_line import read, run
 from tests.node.commands.console.test_event_files import shown

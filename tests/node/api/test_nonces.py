@@ -9,9 +9,9 @@ from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_tran
 from bflnode.consensus.state.tables import ABSTENTIONS, ACCOUNTS
 from bflnode.node.api.nonces import MAX_ATTEMPTS
 from bflnode.node.bft import mempool
-from bflnode.node.pages.forms import Fields
-from bflnode.node.pages.steward import _ThreadReader
-from bflnode.node.pages.steward_actions import StewardActions
+from bflnode.node.dashboard.forms import Fields
+from bflnode.node.dashboard.steward import _ThreadReader
+from bflnode.node.dashboard.steward_actions import StewardActions
 from bflnode.node.rpc import server
 from bflnode.node.rpc.methods import RpcMethods
 from tests.node.command_line import complaint
@@ -101,7 +101,7 @@ async def test_a_stewards_abstention_is_signed_again(payer, tmp_path, monkeypatc
 async def test_a_transfer_that_times_out_prints_its_transaction_as_json(payer, monkeypatch):
     command = ("transfer", payer.payee.hex(), AMOUNT / 10**6)
     with monkeypatch.context() as patch:
-        patch.setattr("bflnode.node.commands.console.sending.WAIT_S", 0)
+        patch.setattr("bflnode.node.cli.console.sending.WAIT_S", 0)
         results = [await by_command(payer.node, *command, *flags) for flags in (["--json"], ["--json"], [])]
     paid = json.loads((await by_command(payer.node, *command, "--json")).stdout)
 

@@ -9,7 +9,7 @@ from bflnode.consensus.chain.transaction import Action, ActionKind, TaskCancel, 
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.audit import statement
-from bflnode.node.audit._refund_check import credited_refund, with_refund_check
+from bflnode.node.audit.refund_check import credited_refund, with_refund_check
 from bflnode.node.audit.statement import task_statement
 from bflnode.node.queries.transactions import account_transactions
 from bflnode.storage.chain_store import ChainStore

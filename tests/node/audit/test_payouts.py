@@ -18,8 +18,8 @@ from bflnode.consensus.state.tables import SETTLED, TASKS, settled_key
 from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation
 from bflnode.consensus.state.tree import StateReader, StateTree, StateView, Table
 from bflnode.node.audit.payouts import PayoutAudit, audit_payouts
+from bflnode.node.chain.stored import open_store
 from bflnode.node.config.home import Home
-from bflnode.node.state.stored_chain import open_store
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.economy.contract_harness import ORDER, VALUED_TERMS, accept, cancel, ordered, publish
 from tests.consensus.harness import Harness

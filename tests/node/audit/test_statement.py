@@ -11,7 +11,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.ledger import next_deadline_ms
-from bflnode.node.audit import _pay_records, statement
+from bflnode.node.audit import pay_records, statement
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.studies.training_tables import pay_table
 from bflnode.storage.chain_store import ChainStore
@@ -227,8 +227,8 @@ def test_a_request_reads_a_limited_number_of_rounds_and_no_other_task(home, harn
     whole = statement_at(home)
     monkeypatch.setattr(statement, "ROUNDS_PER_REQUEST", 1)
     assert statement_at(home) == whole
-    monkeypatch.delattr(_pay_records, "all_tasks")
-    monkeypatch.delattr("bflnode.node.queries.inspector.all_tasks")
+    monkeypatch.delattr(pay_records, "all_tasks")
+    monkeypatch.delattr("bflnode.node.queries.chain_queries.all_tasks")
     with open_reader(home) as reader:
         assert [reader.call("statement", task=whole["task"]) for _ in range(3)] == [None, whole, whole]
         assert reader.account_transactions(account_text(harness.account(REQUESTER)), payments=True)["other_changes"]

@@ -500,7 +500,9 @@ def test_every_loss_that_a_contract_was_valued_by_is_found_again(contract: Value
 
 def test_losses_without_the_size_allowance_are_a_fault(contract: ValuedChain, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as older:
-        older.setattr("bflnode.node.workers.coalition_jobs.size_allowances", lambda _, samples: [1000] * len(samples))
+        older.setattr(
+            "bflnode.node.workers.aggregation.coalitions.size_allowances", lambda _, samples: [1000] * len(samples)
+        )
         contract.value()
     fault = verify_chain(contract.store, contract.blobs, reexecute=True).fault
     assert fault is not None

@@ -37,10 +37,10 @@ from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.bft import driver as limits
 from bflnode.node.bft import status_exchange as statuses
 from bflnode.node.bft.driver import FinalBlockReceived, MessageReceived, StatusReceived
-from bflnode.node.clock import now_ms
+from bflnode.node.chain.recovery import WATCHED_BLOCKS
 from bflnode.node.p2p.messages import CERTIFICATES, PROPOSALS, STATUS, VOTES, FinalBlock
 from bflnode.node.p2p.network import PeerId
-from bflnode.node.state.recovery import WATCHED_BLOCKS
+from bflnode.node.support.clock import now_ms
 from tests.node.drivers import PARAMETERS, Site, Wires, genesis_of, include, key_of, sites
 from tests.node.networks import eventually
 from tests.waiting import DEADLINE_S

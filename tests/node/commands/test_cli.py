@@ -18,7 +18,7 @@ from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes, save_shard
 from bflnode.fl.tensors.weights import parse
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 from bflnode.node.config.home import Home, write_seed
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.transport.addresses import parse_address
@@ -90,7 +90,7 @@ def test_every_verb_is_in_the_reference() -> None:
 def test_quick_verbs_load_nothing_heavy(modules: str, heavy: str) -> None:
     """What a verb reads is there at once: torch takes two seconds, the network one."""
     imports = ", ".join(f"bflnode.{name}" for name in modules.split(", "))
-    script = f"import sys, {imports}; from bflnode.node.cli import bflnode as root; list(root.commands.values()); "
+    script = f"import sys, {imports}; from bflnode.node.cli.root import bflnode as root; list(root.commands.values()); "
     script += f"sys.exit(' '.join({set(heavy.split())} & sys.modules.keys()) or 0)"
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
@@ -142,7 +142,7 @@ def test_a_long_list_of_models_ends_with_the_last_ones_and_says_how_to_see_the_o
     faulty: tuple[Path, Harness], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     models = read("model", "list", 1, "--home", faulty[0])
-    monkeypatch.setattr("bflnode.node.commands.training.models.SHOWN_MODELS", 2)
+    monkeypatch.setattr("bflnode.node.cli.training.models.SHOWN_MODELS", 2)
     words = run("model", "list", 1, "--home", faulty[0]).stdout
     assert f"{len(models) - 2} earlier files are omitted: --full lists all" in words
     assert [model["id"][:12] in words for model in models[-3:]] == [False, True, True]
@@ -229,7 +229,7 @@ def test_damaged_chain_fails_verification_with_code_4(faulty: tuple[Path, Harnes
 
 
 def test_a_long_verification_says_so_on_standard_error(learned: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bflnode.node.wait_notices.NOTICE_S", 0)
+    monkeypatch.setattr("bflnode.node.support.wait_notices.NOTICE_S", 0)
     result = run("chain", "verify", "--reexecute", "--home", learned, "--json")
     assert json.loads(result.stdout)["is_valid"]
     assert result.stderr.startswith("verifying the blocks, and recomputing every round's aggregation")
@@ -334,7 +334,7 @@ def test_completion_script_names_the_program(shell: str) -> None:
 
 def test_completion_completes_verbs() -> None:
     environment = {**os.environ, "_BFLNODE_COMPLETE": "bash_complete", "COMP_WORDS": "bflnode rew", "COMP_CWORD": "1"}
-    program = "import sys; sys.argv[0] = 'bflnode'; from bflnode.node.cli import main; main()"
+    program = "import sys; sys.argv[0] = 'bflnode'; from bflnode.node.cli.root import main; main()"
     done = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, text=True, check=False)
     assert done.stdout.strip() == "plain,reward"
 

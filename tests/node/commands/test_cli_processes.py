@@ -232,7 +232,7 @@ def test_interrupted_start_in_the_background_leaves_no_node(
         started.append(process)
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("bflnode.node.commands.operations.node._wait_until_up", interrupt)
+    monkeypatch.setattr("bflnode.node.cli.admin.node._wait_until_up", interrupt)
     assert ask(network[0], "start", "--background").exit_code == 130
     assert started[0].wait(DEADLINE_S) == -signal.SIGTERM
 

@@ -7,9 +7,9 @@ import pytest
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds.election import packing_queue
-from bflnode.node.api.record_text import SETTING_KEYS
-from bflnode.node.commands.console import output
+from bflnode.node.cli.console import output
 from bflnode.node.config.account_names import add_names
+from bflnode.node.reports.record_text import SETTING_KEYS
 from bflnode.node.tasks.task_file import setting_schemas
 from tests.consensus.economy.contract_harness import TERMS, ordered
 from tests.consensus.harness import Harness

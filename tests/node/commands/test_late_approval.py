@@ -18,15 +18,15 @@ from bflnode.consensus.state.tree import StateView
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.loaders.options import split_off_tests
 from bflnode.node.config.settings import Tasks, change_settings, load_configuration
+from bflnode.node.owner.approvals import PreparedApproval
+from bflnode.node.owner.descriptions import NEXT_ROUND, next_step
+from bflnode.node.owner.enrolment import approval_entry, approve, register
+from bflnode.node.owner.importing import store_dataset
+from bflnode.node.owner.overview import pending_tasks
 from bflnode.node.privacy.context import ContextReader, GateContext
-from bflnode.node.privacy.owner.enrolment import approval_entry, approve, register
-from bflnode.node.privacy.owner.importing import store_dataset
-from bflnode.node.privacy.owner.overview import pending_tasks
+from bflnode.node.privacy.ledger import Approval, Event, LedgerEntry, PrivacyLedger
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.tasks import task_json
-from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry, PrivacyLedger
-from bflnode.node.stewardship.approvals import PreparedApproval
-from bflnode.node.stewardship.descriptions import NEXT_ROUND, next_step
 from bflnode.node.tasks.policy import TaskPolicy
 from tests.consensus.rounds.test_sums import ALL, masked, settle
 from tests.node.command_line import complaint, run

@@ -7,7 +7,7 @@ import pytest
 
 from bflnode import client, load_model, studies
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 from tests.consensus.setups import make_keys
 from tests.node.command_line import complaint, run
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import click
 
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 
 
 def output_options(command: click.Command = bflnode, path: str = "") -> Iterator[tuple[str, set[str]]]:

@@ -20,21 +20,21 @@ pytestmark = pytest.mark.slow
 
 HEAVY = {
     *("numpy", "torch", "httpx", "trio", "pydantic", "rich", "nacl", "plyvel", "libp2p"),
-    *("bflnode.consensus.chain", "bflnode.node.commands.training"),
+    *("bflnode.consensus.chain", "bflnode.node.cli.training"),
 }
 
 HEAVIEST = {"numpy", "torch", "sklearn", "pydantic", "trio", "libp2p", "bflnode.consensus.chain.transaction"}
 
 UNUSED_OFFLINE = {
     *("torch", "sklearn", "scipy", "pandas", "PIL", "trio", "asyncio", "libp2p", "httpx", "pydantic_settings"),
-    *("bflnode.fl.recipes", "bflnode.fl.images", "bflnode.fl.loaders.datasets", "bflnode.node.workers.worker_protocol"),
-    *("bflnode.node.founding.genesis", "bflnode.node.privacy.datasets.store", "bflnode.node.tasks.assembly"),
+    *("bflnode.fl.recipes", "bflnode.fl.images", "bflnode.fl.loaders.datasets", "bflnode.node.workers.jobs"),
+    *("bflnode.node.membership.founding.genesis", "bflnode.node.privacy.datasets.store", "bflnode.node.tasks.assembly"),
 }
 """The chain's records and the settings model need numpy and pydantic, but none of these."""
 
 EVERY_HELP = """
 import contextlib, io, sys, click
-from bflnode.node.cli import bflnode as root
+from bflnode.node.cli.root import bflnode as root
 
 def paths(command, *path):
     yield path
@@ -55,7 +55,7 @@ show(with_settings)
 PROGRAM = """
 import atexit, sys
 atexit.register(lambda: print(*sys.modules, file=sys.stderr))
-from bflnode.node.program import main
+from bflnode.node.cli.__main__ import main
 main()
 """
 

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from bflnode.node.commands.console.members import task_labels
+from bflnode.node.cli.console.members import task_labels
 
 
 @pytest.mark.parametrize(

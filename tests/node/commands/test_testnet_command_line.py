@@ -11,8 +11,8 @@ import pytest
 from rich.console import Console
 from rich.live import Live
 
-from bflnode.node.cli import bflnode
-from bflnode.node.commands.operations.progress import LiveView, PlainView, summary
+from bflnode.node.cli.root import bflnode
+from bflnode.node.cli.testnets.progress import LiveView, PlainView, summary
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.processes import NodeStatus, statuses
 from bflnode.storage.home_lock import HomeLock

@@ -8,12 +8,12 @@ import pytest
 from bflnode.client import connect
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.api.errors import InspectionError
-from bflnode.node.commands.ledger.validators import _dependence_warning
+from bflnode.node.cli.chain.validators import _dependence_warning
 from bflnode.node.config.account_names import add_names
-from bflnode.node.founding.founding_file import founding_text, read_founding_file
-from bflnode.node.founding.genesis import found
-from bflnode.node.runtime import health_monitor
-from bflnode.node.runtime.health import Cause
+from bflnode.node.membership.founding.founding_file import founding_text, read_founding_file
+from bflnode.node.membership.founding.genesis import found
+from bflnode.node.runtime.health import monitor
+from bflnode.node.runtime.health.findings import Cause
 from tests.consensus.harness import Harness
 from tests.node.command_line import complaint, read, run
 from tests.node.founding.test_joining import FOUNDERS, TABLES, agreement, member
@@ -120,7 +120,7 @@ async def test_the_only_validator_is_told_why_it_cannot_leave_and_of_a_block_in_
         assert "this is the only validator" in complaint(refused, 1)
 
         assert Cause.FUTURE_BLOCK not in [finding.cause for finding in node.watch.warnings()]
-        monkeypatch.setattr(health_monitor, "now_ms", lambda: node.chain.tip_time_ms - HOUR_MS)
+        monkeypatch.setattr(monitor, "now_ms", lambda: node.chain.tip_time_ms - HOUR_MS)
         assert Cause.FUTURE_BLOCK in [finding.cause for finding in node.watch.warnings()]
 
 

@@ -17,12 +17,12 @@ from bflnode.node.config.home import Home, HomeError, read_credential, read_gene
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.diagnosis.secrets_removal import Secrets
 from bflnode.node.experiments.file import read_experiment
-from bflnode.node.founding.member import read_members
-from bflnode.node.founding.network_file import draft_for_tables, read_agreement
 from bflnode.node.keys.keystore import PASSPHRASE_FILE_VARIABLE, passphrase_from_file
+from bflnode.node.membership.decisions.upgrades import approve, read_approval
+from bflnode.node.membership.founding.member import read_members
+from bflnode.node.membership.founding.network_file import draft_for_tables, read_agreement
 from bflnode.node.p2p.address_book import AddressBook
 from bflnode.node.p2p.protection.bans import Ban, Bans
-from bflnode.node.state.upgrades import approve, read_approval
 from bflnode.node.tasks.task_file import read_order
 from bflnode.node.testnets.folder import load_testnet
 from tests.node.drivers import genesis_of

@@ -11,8 +11,8 @@ import pytest
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
-from bflnode.node.commands.datasets import _unlisted_values
-from bflnode.node.commands.training import tasks
+from bflnode.node.cli.datasets import unlisted_values
+from bflnode.node.cli.training import tasks
 from bflnode.node.config.home import Home
 from tests.fl.tables.tables import csv_of
 from tests.node.command_line import complaint, read, run
@@ -83,7 +83,7 @@ def test_every_command_gives_a_dictionary_that_shows_its_hints_and_stops_a_rever
 @pytest.mark.parametrize(("typed", "is_reversed"), [("y\n", False), ("n\ny\n", True), ("n\nn\n", None)])
 def test_a_terminal_can_swap_the_codes_keep_them_or_refuse_the_file(monkeypatch, typed, is_reversed):
     found("north", "--data", write("north.csv", patients(700)), "--unit", "patient_id")
-    monkeypatch.setattr(_unlisted_values, "has_terminal", lambda: True)
+    monkeypatch.setattr(unlisted_values, "has_terminal", lambda: True)
     export = write("south.csv", reversed_outcome(patients(400, 1)))
 
     done = run("data", "check", export, "--schema", Home(Path("north")).dictionary_file, typed=typed)

@@ -6,7 +6,7 @@ import pytest
 from bflnode.fl.data.class_names import in_ascii, number_of
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, numbered_classes, save_shard
 from bflnode.fl.models.architectures import architecture
-from bflnode.node.data.label_mapping import in_network_classes
+from bflnode.node.ingest.label_mapping import in_network_classes
 
 TREES = ("ash", "birch", "cedar")
 

@@ -25,10 +25,10 @@ from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.local_tensor_file import packed_tensors
 from bflnode.fl.tables.checks.omitted_cells import NOTE
 from bflnode.fl.tensors.weights import DType, TensorSpec, serialize
-from bflnode.node.data._site_additions import file_record
-from bflnode.node.data._site_inputs import SiteInputs
-from bflnode.node.data.model_files import content_id, with_description
-from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.models.model_files import content_id, with_description
+from bflnode.node.models.site_additions import file_record
+from bflnode.node.models.site_inputs import SiteInputs
 from bflnode.node.rpc.methods import RpcMethods
 from tests.fl.recipes.tiny import tiny_spec
 from tests.node.command_line import read, run

@@ -7,8 +7,8 @@ import pytest
 
 import bflnode
 from bflnode.fl.models import model_file
-from bflnode.node.data.model_files import checked_model, with_description
-from bflnode.node.data.model_status import privacy_text, unfinished_text
+from bflnode.node.models.model_files import checked_model, with_description
+from bflnode.node.models.model_status import privacy_text, unfinished_text
 from bflnode.node.studies.repeats.identity import with_contents
 from tests.node.command_line import read, run
 from tests.node.stored_homes import learning_home

@@ -2,7 +2,7 @@ import sys
 
 import pytest
 
-from bflnode.node.data.task_dependencies import training_obstacle, validation_obstacle
+from bflnode.node.task_model import training_obstacle, validation_obstacle
 from tests.e2e.network import make_network
 
 NO_TORCH = "needs torch, which is not installed: pip install torch torchvision"

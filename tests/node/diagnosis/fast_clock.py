@@ -5,7 +5,7 @@ import time
 from collections.abc import Sequence
 
 from bflnode.node import daemon
-from bflnode.node.runtime import health_monitor as watch
+from bflnode.node.runtime.health import monitor as watch
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -11,7 +11,7 @@ import trio
 from click.testing import CliRunner
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.daemon import run_node

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from bflnode.fl.support.devices import DeviceUse, current_device_setting
-from bflnode.node.commands.console.options import home_option
+from bflnode.node.cli.console.options import home_option
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Configuration
 from bflnode.node.diagnosis import devices

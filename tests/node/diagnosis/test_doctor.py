@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 from bflnode.node.config.home import Home, replace_key_file
 from bflnode.node.diagnosis import doctor as limits
 from bflnode.node.diagnosis.checks import Check, CheckResult

@@ -11,7 +11,7 @@ from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.duties.added_epochs import TimedTraining
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.tasks.task_file import STANDARD_TASK
-from bflnode.node.workers.worker_protocol import TrainJob
+from bflnode.node.workers.jobs import TrainJob
 
 DEADLINE_S = STANDARD_TASK.deadlines.commit_ms / 1000
 JOB = TrainJob("", "", "", "", training=SiteTraining(min_steps=100))

@@ -18,9 +18,9 @@ from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.sums import ring
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home
-from bflnode.node.duties._auto_cancel import comparison_text, is_in_time, task_share
-from bflnode.node.duties._comparison import noise_multiples
-from bflnode.node.state._disagreement import compared_round, framing_index, named_index, retraining_command
+from bflnode.node.duties.auto_cancel import comparison_text, is_in_time, task_share
+from bflnode.node.duties.comparison import noise_multiples
+from bflnode.node.findings.disagreement import compared_round, framing_index, named_index, retraining_command
 from bflnode.node.tasks.notes import visibility_text
 from tests.node.tasks.test_sums import NUMERIC, SCHEMA, drafted
 

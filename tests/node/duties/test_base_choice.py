@@ -12,11 +12,11 @@ from bflnode.consensus.chain.transaction import Commit
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.train.settings import SiteTraining
-from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties.client import ClientDuties
+from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
-from bflnode.node.state.privacy_ledger import Event
-from bflnode.node.workers.worker_protocol import TrainJob, WarmUpJob
+from bflnode.node.privacy.ledger import Event
+from bflnode.node.workers.jobs import TrainJob, WarmUpJob
 from tests.node.command_line import read
 from tests.node.duties.test_compression import verified
 from tests.node.duties.test_label_check import BUILT_IN, succeed

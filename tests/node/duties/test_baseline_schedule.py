@@ -15,12 +15,12 @@ from bflnode.fl.recipes.installation import RecipeConfig
 from bflnode.fl.recipes.learner import describe, recipe_learner, stop_processes
 from bflnode.fl.recipes.runner.local_tensors import size_in_memory
 from bflnode.node.daemon import _started, _write_address_file
-from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import baseline_schedule
 from bflnode.node.duties.baseline_schedule import DEFERRED_OVERDUE_S, MAX_POLL_GAP_S, BaselineSchedule
 from bflnode.node.duties.final_scoring import FinalScorer
 from bflnode.node.duties.local_baseline import BaselineTrainer
-from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.models.pending_baselines import pending_rounds
 from bflnode.node.rpc import server
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.studies.delivery import await_baselines

@@ -18,16 +18,16 @@ from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.api.errors import ForbiddenError
 from bflnode.node.config.notification_settings import Notifications
 from bflnode.node.config.settings import change_settings
-from bflnode.node.duties._auto_cancel import cancelled_for
+from bflnode.node.duties.auto_cancel import cancelled_for
+from bflnode.node.findings.open_findings import finding_warnings
+from bflnode.node.findings.record import stored_findings
 from bflnode.node.notifications.events import EventDetector
 from bflnode.node.notifications.outbox import Outbox
 from bflnode.node.notifications.service import _Observer
-from bflnode.node.privacy.outputs._open_findings import finding_warnings
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import PublicMethods
-from bflnode.node.state._site_findings import stored_findings
 from bflnode.node.testnets.task_series import _later_settings
-from bflnode.node.workers.worker_protocol import StatisticJob
+from bflnode.node.workers.jobs import StatisticJob
 from bflnode.studies import connect
 from tests.node.duties.test_sum_findings import OUTSIDER, in_empty_folder, said  # noqa: F401 (a fixture)
 from tests.node.networks import eventually

@@ -11,11 +11,11 @@ from bflnode.fl.models.task_model import compressed_format, task_model
 from bflnode.fl.tensors.compression import DecodedModel, encoded
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.ledger import Event, PrivacyLedger
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Event, PrivacyLedger
 from bflnode.node.tasks.sizing import footprint
 from bflnode.node.workers.job_files import write_trained
-from bflnode.node.workers.worker_protocol import TrainJob
+from bflnode.node.workers.jobs import TrainJob
 from bflnode.storage.blob_store import Pins
 from tests.node.command_line import read, run
 from tests.node.duties.test_dishonest import Cheat

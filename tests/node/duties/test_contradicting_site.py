@@ -3,10 +3,10 @@
 import pytest
 
 from bflnode.consensus.chain.task import TaskStatus
+from bflnode.node.owner.approvals import load_gate
+from bflnode.node.owner.risk_list import task_risks
 from bflnode.node.privacy.disclosure.consent import SITE_COUNT
-from bflnode.node.privacy.owner.risk_list import task_risks
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.stewardship.approvals import load_gate
 from tests.node.data.test_bad_export import patients, reversed_outcome, write
 from tests.node.duties.test_sum_findings import OUTSIDER, ended, said
 from tests.node.nodes import opened

@@ -14,7 +14,7 @@ from bflnode.consensus.rounds.clustering.spectral import cluster, matrix_from_tr
 from bflnode.consensus.rounds.duties import Aggregate, Train
 from bflnode.consensus.state.tables import stake_of
 from bflnode.node.duties import validator as validator_work
-from bflnode.node.duties.handlers import DutyWork
+from bflnode.node.duties.runner import DutyWork
 from bflnode.node.runtime.node import Node
 from bflnode.node.testnets import homes
 from bflnode.node.testnets.homes import STAKE

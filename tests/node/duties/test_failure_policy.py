@@ -21,10 +21,10 @@ from bflnode.node.duties.final_scoring import FinalScorer
 from bflnode.node.duties.local_baseline import BaselineTrainer
 from bflnode.node.duties.personalisation import Personaliser
 from bflnode.node.duties.scoring import Scorer
-from bflnode.node.privacy.outputs.pending_baselines import PendingRound
-from bflnode.node.workers import worker
-from bflnode.node.workers.trainer import WorkerError, WorkerHandle
-from bflnode.node.workers.worker_protocol import WORKER_MESSAGES, CompareJob, PersonalJob, RunJob, SiteScoreJob
+from bflnode.node.models.pending_baselines import PendingRound
+from bflnode.node.workers import main
+from bflnode.node.workers.handle import WorkerError, WorkerHandle
+from bflnode.node.workers.jobs import WORKER_MESSAGES, CompareJob, PersonalJob, RunJob, SiteScoreJob
 from bflnode.storage.errors import MissingError, QuotaError, StorageError, from_os_error
 from tests.node.command_line import run
 from tests.node.duties.test_final_scoring import LINEAR_TASK, write_table
@@ -110,8 +110,8 @@ class FailingTrainer(WorkerHandle):
         if not self.is_in_worker:
             self.fail()
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(worker, "run_job", self.fail)
-            return WORKER_MESSAGES.decode(WORKER_MESSAGES.encode(worker._Worker(None, 1)._answer(RunJob(0, job)))[4:])
+            patch.setattr(main, "run_job", self.fail)
+            return WORKER_MESSAGES.decode(WORKER_MESSAGES.encode(main._Worker(None, 1)._answer(RunJob(0, job)))[4:])
 
 
 async def score(node, tools, _task):

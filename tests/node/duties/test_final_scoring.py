@@ -18,19 +18,19 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.data.samples import as_float, load_shard
 from bflnode.fl.serving import baseline
 from bflnode.fl.serving.baseline import fit_baseline
-from bflnode.node.api.comparison_text import lead_text, score_and_baseline, verdict_text
+from bflnode.node.actions.prediction.local_models import own_data
 from bflnode.node.api.errors import ForbiddenError, InspectionError, ParameterError
 from bflnode.node.api.pending.work import ALL_WORK
 from bflnode.node.config.home import Home
-from bflnode.node.data.model_files import content_id
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.duties import final_scoring, personalisation
-from bflnode.node.operations.local_models import own_data
+from bflnode.node.findings.label_warnings import record_warning
+from bflnode.node.models.model_files import content_id
+from bflnode.node.models.model_records import has_records
+from bflnode.node.models.postponement import postpone
+from bflnode.node.models.stored_models import stored_models
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.outputs.label_warnings import record_warning
-from bflnode.node.privacy.outputs.model_records import has_records
-from bflnode.node.privacy.outputs.postponement import postpone
-from bflnode.node.privacy.outputs.stored_models import stored_models
+from bflnode.node.reports.comparison_text import lead_text, score_and_baseline, verdict_text
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import PublicMethods
 from bflnode.node.rpc.server import encoded

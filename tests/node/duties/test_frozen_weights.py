@@ -5,7 +5,7 @@ from itertools import groupby
 import pytest
 
 from bflnode.node.config.settings import change_settings
-from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.workers import pool
 from tests.node.duties.test_final_scoring import scored
 from tests.node.duties.test_own_models import publish, write_recipe

@@ -37,18 +37,18 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import CLASS_COUNTS, parse, serialize
 from bflnode.fl.train.settings import SiteTraining
-from bflnode.node.clock import now_ms
 from bflnode.node.duties import validator as limits
 from bflnode.node.duties.client import training_job
 from bflnode.node.duties.errors import CannotFulfilError
-from bflnode.node.duties.handlers import DutyWork
+from bflnode.node.duties.runner import DutyWork
+from bflnode.node.journal import Journal
 from bflnode.node.privacy.context import GateContext
 from bflnode.node.runtime.node import Node
-from bflnode.node.state.journal import Journal
-from bflnode.node.workers._causes import cause_in_worker
-from bflnode.node.workers.round_schemes import outside_tolerance
-from bflnode.node.workers.trainer import JobError
-from bflnode.node.workers.worker_protocol import LookAhead, MatrixJob, RefusalReason
+from bflnode.node.support.clock import now_ms
+from bflnode.node.workers.aggregation.schemes import outside_tolerance
+from bflnode.node.workers.causes import cause_in_worker
+from bflnode.node.workers.handle import JobError
+from bflnode.node.workers.jobs import LookAhead, MatrixJob, RefusalReason
 from tests.node.networks import eventually
 from tests.node.nodes import opened, small_network
 from tests.waiting import DEADLINE_S

@@ -11,12 +11,12 @@ from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.config.home import Home
-from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties.client import ClientDuties
-from bflnode.node.privacy.outputs.label_warnings import label_warning, record_warning
+from bflnode.node.findings.label_warnings import label_warning, record_warning
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.privacy.ledger import Event
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.rpc.vital_signs import basic_signs
-from bflnode.node.state.privacy_ledger import Event
 from tests.node.command_line import read, run
 from tests.node.duties.test_compression import verified
 from tests.node.duties.test_final_scoring import scored

@@ -7,8 +7,8 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.sums.task import MEAN, SumTask
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.clipping import variances
+from bflnode.node.workers.jobs import StatisticJob, SumRound
 from bflnode.node.workers.sum_jobs import run_statistic
-from bflnode.node.workers.worker_protocol import StatisticJob, SumRound
 from tests.node.duties.test_own_models import write_recipe
 from tests.node.nodes import by_command, running, settled_rounds, small_network, until_done
 

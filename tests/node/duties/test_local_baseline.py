@@ -21,23 +21,23 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.train.settings import MLP_WARM_UP_STEPS
-from bflnode.node import wait_notices
-from bflnode.node.api.comparison_text import verdict_text
 from bflnode.node.api.pending import wait
-from bflnode.node.api.site_scores import steps_cautions
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
 from bflnode.node.duties import baseline_schedule, failures, local_baseline
 from bflnode.node.duties.local_baseline import BaselineTrainer, Trained
+from bflnode.node.models.pending_baselines import pending_rounds
+from bflnode.node.models.stored_models import stored_models
 from bflnode.node.privacy.context import GateContext
-from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
-from bflnode.node.privacy.outputs.stored_models import stored_models
+from bflnode.node.reports.comparison_text import verdict_text
+from bflnode.node.reports.site_scores import steps_cautions
 from bflnode.node.runtime.node import Node
+from bflnode.node.support import wait_notices
 from bflnode.node.testnets.processes import poll
+from bflnode.node.workers.handle import JobError, WorkerHandle
 from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.trainer import JobError, WorkerHandle
-from bflnode.node.workers.worker_protocol import RefusalReason, TrainJob
-from bflnode.node.workers.worker_start import set_idle_priority
+from bflnode.node.workers.jobs import RefusalReason, TrainJob
+from bflnode.node.workers.start import set_idle_priority
 from tests.node.command_line import read, run
 from tests.node.duties.test_final_scoring import scored
 from tests.node.networks import eventually

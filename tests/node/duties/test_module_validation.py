@@ -7,7 +7,7 @@ import pytest
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
 from bflnode.fl.recipes import own_model
-from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.ingest.recipes import RecipeStore
 from tests.fl.recipes.modules import module_recipe
 from tests.node.nodes import by_command, running, settled_rounds, small_network, until_done
 

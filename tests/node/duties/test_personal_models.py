@@ -20,10 +20,10 @@ from bflnode.fl.models.inference import logits, repeatable_torch
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.local import measure
-from bflnode.node.api.site_model_text import is_shared_model_unfit
 from bflnode.node.duties.client import training_job
-from bflnode.node.privacy.outputs.stored_models import stored_models
-from bflnode.node.workers.worker_protocol import TrainJob
+from bflnode.node.models.stored_models import stored_models
+from bflnode.node.reports.site_model_text import is_shared_model_unfit
+from bflnode.node.workers.jobs import TrainJob
 from tests.fl.serving.test_export import run_onnx
 from tests.node.command_line import read, run
 from tests.node.duties.test_final_scoring import scored

@@ -12,21 +12,21 @@ from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.train.local import measure
-from bflnode.node.api.site_model_text import POSTPONED_PERSONALISATION
-from bflnode.node.api.site_scores import site_warnings
-from bflnode.node.commands.training import task_result
+from bflnode.node.cli.training import task_result
 from bflnode.node.config.home import Home
-from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import failures
-from bflnode.node.privacy.outputs.pending_personalisation import tasks_with_pending_files
-from bflnode.node.privacy.outputs.stored_models import stored_models
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.models.pending_personalisation import tasks_with_pending_files
+from bflnode.node.models.stored_models import stored_models
 from bflnode.node.queries.reader import open_reader
+from bflnode.node.reports.site_model_text import POSTPONED_PERSONALISATION
+from bflnode.node.reports.site_scores import site_warnings
 from bflnode.node.rpc.methods import RpcMethods
-from bflnode.node.runtime.round_log import ROUND_LOGGER
+from bflnode.node.runtime.health.round_log import ROUND_LOGGER
 from bflnode.node.studies.sites import Sites
 from bflnode.node.studies.training import TrainingResults
-from bflnode.node.workers.trainer import JobError, WorkerError
-from bflnode.node.workers.worker_protocol import PersonalJob, RefusalReason
+from bflnode.node.workers.handle import JobError, WorkerError
+from bflnode.node.workers.jobs import PersonalJob, RefusalReason
 from tests.node.command_line import read, run
 from tests.node.duties.test_base_choice import add_images
 from tests.node.duties.test_final_scoring import LINEAR_TASK, scored, write_table

@@ -14,12 +14,12 @@ from bflnode.consensus.chain.transaction import Available
 from bflnode.consensus.codec.bitmaps import bitmap
 from bflnode.node.duties import validator
 from bflnode.node.duties.precomputation import Computed
-from bflnode.node.runtime.round_log import ROUND_LOGGER
+from bflnode.node.runtime.health.round_log import ROUND_LOGGER
 from bflnode.node.testnets import homes
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.report import make_report
-from bflnode.node.workers.trainer import WorkerError
-from bflnode.node.workers.worker_protocol import AggregateJob, MatrixJob, ScreenJob, SumJob, TrainJob, UpdateMatrixJob
+from bflnode.node.workers.handle import WorkerError
+from bflnode.node.workers.jobs import AggregateJob, MatrixJob, ScreenJob, SumJob, TrainJob, UpdateMatrixJob
 from tests.node.networks import eventually
 from tests.node.nodes import (
     by_command,

@@ -11,9 +11,9 @@ import trio
 
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.scoring.site_scores import have_same_outcomes
-from bflnode.node.api.site_model_text import previous_text, previous_warning
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.reports.site_model_text import previous_text, previous_warning
 from bflnode.node.studies.training_tables import final_table
 from bflnode.node.testnets.folder import free_ports
 from tests.node.command_line import read, run

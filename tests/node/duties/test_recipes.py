@@ -16,12 +16,12 @@ from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.recipes.installation import SECRET_SEEDS
-from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import runner
 from bflnode.node.duties.client import ClientDuties
-from bflnode.node.duties.models import check_model
+from bflnode.node.duties.task_models import check_model
+from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.privacy.ledger import Event
 from bflnode.node.tasks.task_file import STANDARD_TASK
 from tests.contrib.test_recipe_sandbox import bubblewrap_obstacle
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec

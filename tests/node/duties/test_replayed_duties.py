@@ -7,8 +7,8 @@ import trio
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.rounds.duties import RevealModel
-from bflnode.node.clock import now_ms
 from bflnode.node.duties import runner
+from bflnode.node.support.clock import now_ms
 from tests.node.nodes import opened
 from tests.node.privacy.sites import founded
 

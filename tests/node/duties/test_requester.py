@@ -9,7 +9,7 @@ from bflnode.consensus.chain.transaction import TaskUnseal
 from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.rounds.duties import UnsealData
 from bflnode.node.duties.errors import CannotFulfilError
-from bflnode.node.duties.requester import SealKeys
+from bflnode.node.duties.seal_keys import SealKeys
 
 TASK, KEY = Hash(bytes(32)), Hash(bytes(range(32)))
 

@@ -17,9 +17,9 @@ from bflnode.fl.tensors.weights import stored_counts
 from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, share_of_training
 from bflnode.node.audit.verify import Verification, verify_chain
 from bflnode.node.duties.client import training_job
-from bflnode.node.duties.handlers import DutyWork
+from bflnode.node.duties.runner import DutyWork
 from bflnode.node.runtime.node import Node
-from bflnode.node.workers.worker_protocol import LookAhead, Memory
+from bflnode.node.workers.jobs import LookAhead, Memory
 from tests.node.nodes import (
     client_of,
     going,

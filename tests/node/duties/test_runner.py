@@ -16,8 +16,8 @@ from bflnode.consensus.state.tables import PARTICIPANTS, all_tasks, participant_
 from bflnode.node.duties import runner as limits
 from bflnode.node.duties.errors import CannotFulfilError
 from bflnode.node.runtime.node import Node
-from bflnode.node.sync import synchroniser
-from bflnode.node.workers.trainer import WorkerError
+from bflnode.node.sync import block_sync
+from bflnode.node.workers.handle import WorkerError
 from bflnode.storage.errors import MissingError
 from tests.node.bft.test_transaction_relay import transfer
 from tests.node.networks import eventually
@@ -130,7 +130,7 @@ async def test_a_duty_that_the_state_no_longer_asks_for_is_dropped(
 async def test_a_node_that_catches_up_trains_for_no_learning_round_that_is_long_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(synchroniser, "FAR_BLOCKS", 0)
+    monkeypatch.setattr(block_sync, "FAR_BLOCKS", 0)
     net = small_network(tmp_path, validators=4, rounds=3)
     loser, *others = net.homes
     async with running(others) as nodes:
@@ -144,7 +144,7 @@ async def test_a_node_that_catches_up_trains_for_no_learning_round_that_is_long_
         assert tried() == 0
 
         # A backup that is only a few rounds old: the node begins the duties of each block, but lacks their models.
-        monkeypatch.setattr(synchroniser, "FAR_BLOCKS", 1000)
+        monkeypatch.setattr(block_sync, "FAR_BLOCKS", 1000)
         shutil.rmtree(loser.chain)
         shutil.rmtree(loser.rounds)
         caplog.clear()

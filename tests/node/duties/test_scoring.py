@@ -22,10 +22,10 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.duties.context import DutyContext
 from bflnode.node.duties.scoring import Scorer
-from bflnode.node.state.journal import Journal
-from bflnode.node.state.served_task import write_choice
-from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import WORKER_MESSAGES
+from bflnode.node.journal import Journal
+from bflnode.node.models.served_task import write_choice
+from bflnode.node.workers.handlers import run_job
+from bflnode.node.workers.jobs import WORKER_MESSAGES
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.harness import blob

@@ -15,9 +15,9 @@ from bflnode.fl.tensors.arithmetic import moved
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.audit.reexecution import AggregationAudit, FaultError
 from bflnode.node.testnets.homes import STAKE
+from bflnode.node.workers.aggregation.schemes import round_scheme
 from bflnode.node.workers.job_files import lazily_combined, write_trained
-from bflnode.node.workers.round_schemes import round_scheme
-from bflnode.node.workers.worker_protocol import TrainJob
+from bflnode.node.workers.jobs import TrainJob
 from tests.node.command_line import read
 from tests.node.duties.test_compression import verified
 from tests.node.networks import eventually

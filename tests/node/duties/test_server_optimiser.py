@@ -9,9 +9,9 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import parse
+from bflnode.node.journal import Journal
+from bflnode.node.models.stored_models import stored_models
 from bflnode.node.privacy.held import own_model_path
-from bflnode.node.privacy.outputs.stored_models import stored_models
-from bflnode.node.state.journal import Journal
 from bflnode.storage.blob_store import BlobStore
 from tests.node.command_line import read, run
 from tests.node.duties.test_compression import verified

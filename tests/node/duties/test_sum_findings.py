@@ -12,10 +12,12 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds.screening.sum_bounds import max_persons
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.loaders.options import TEST_SHARE
-from bflnode.node.commands.operations.report_text import print_report, print_summary
+from bflnode.node.cli.testnets.report_text import print_report, print_summary
 from bflnode.node.config.notification_settings import Notifications
 from bflnode.node.config.settings import change_settings
-from bflnode.node.data.datasets import summary
+from bflnode.node.findings import screening
+from bflnode.node.findings.record import SiteFinding, record_finding
+from bflnode.node.ingest.summary import summary
 from bflnode.node.notifications.events import EventDetector
 from bflnode.node.notifications.outbox import Outbox
 from bflnode.node.notifications.service import _Observer
@@ -23,11 +25,9 @@ from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import PublicMethods
-from bflnode.node.runtime.round_log import ROUND_LOGGER
-from bflnode.node.state import _round_findings
-from bflnode.node.state._site_findings import SiteFinding, record_finding
+from bflnode.node.runtime.health.round_log import ROUND_LOGGER
 from bflnode.node.testnets.report import make_report
-from bflnode.node.workers.worker_protocol import StatisticJob
+from bflnode.node.workers.jobs import StatisticJob
 from tests.node.command_line import complaint, read, run
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, going, opened, settled_rounds, task_status, until
@@ -102,7 +102,7 @@ async def test_every_screen_names_a_repaired_site_and_shows_a_spoilt_round_and_a
     def detector(_state, found):
         return [replace(odd, is_left_out=True)] * (found.slot.number == 5)
 
-    monkeypatch.setattr(_round_findings, "DETECTORS", [*_round_findings.DETECTORS, detector])
+    monkeypatch.setattr(screening, "DETECTORS", [*screening.DETECTORS, detector])
     async with opened(testnet.homes) as nodes:
         for node, rounds in zip(nodes, ([4], [4], [2, 3, 4]), strict=True):
             break_in(node, monkeypatch, rounds)

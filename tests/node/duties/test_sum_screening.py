@@ -15,10 +15,10 @@ from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.ring import total
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.audit.reexecution import AggregationAudit, FaultError
-from bflnode.node.state._site_findings import stored_findings
+from bflnode.node.findings.record import stored_findings
 from bflnode.node.tasks.task_file import STANDARD_TASK
-from bflnode.node.workers.round_schemes import round_scheme
-from bflnode.node.workers.worker_protocol import StatisticJob
+from bflnode.node.workers.aggregation.schemes import round_scheme
+from bflnode.node.workers.jobs import StatisticJob
 from tests.node.command_line import read
 from tests.node.duties.test_compression import verified
 from tests.node.duties.test_screening import verdict

@@ -9,8 +9,8 @@ from bflnode.consensus.chain.task import Participant
 from bflnode.consensus.state.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.node.config.home import Home
 from bflnode.node.duties import client as limits
+from bflnode.node.privacy.ledger import bound_dataset
 from bflnode.node.runtime.node import Node
-from bflnode.node.state.privacy_ledger import bound_dataset
 from tests.node.command_line import complaint
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, learning_round, running, small_network, until

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.node.duties.personalisation import Personaliser
-from bflnode.node.state.journal import Journal
+from bflnode.node.journal import Journal
 from bflnode.storage.blob_store import BlobStore
 
 

@@ -19,11 +19,11 @@ from bflnode.consensus.rounds.duties import JudgeLosses, Train, ValueModels
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.data.samples import as_float, load_shard
-from bflnode.node.clock import now_ms
 from bflnode.node.duties.errors import CannotFulfilError
-from bflnode.node.duties.valuation import ShapleyEvaluator
+from bflnode.node.duties.shapley import ShapleyEvaluator
 from bflnode.node.keys.sealing import seal
 from bflnode.node.runtime.node import Node
+from bflnode.node.support.clock import now_ms
 from tests.consensus.economy.ended import make_settled
 from tests.consensus.setups import make_keys
 from tests.node.nodes import opened, small_network

@@ -12,13 +12,13 @@ import trio
 from bflnode.consensus.chain.genesis import format_genesis
 from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.codec.blob import CHUNK_BYTES
+from bflnode.node.actions.errors import OperationError
+from bflnode.node.actions.prediction import local_models
 from bflnode.node.duties.waiting import file_downloads, last_vote_ms, round_waits
-from bflnode.node.formatting import size_text
-from bflnode.node.operations import local_models
-from bflnode.node.operations.errors import OperationError
 from bflnode.node.p2p.messages import RangeRequest
 from bflnode.node.rpc import methods as rpc_methods
 from bflnode.node.rpc import server as rpc
+from bflnode.node.support.formatting import size_text
 from tests.consensus.harness import at_phase
 from tests.consensus.rounds.test_availability import framed
 from tests.node.networks import eventually

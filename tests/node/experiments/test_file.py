@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from bflnode.fl.simulation.population import load_data, make_population
-from bflnode.node.experiments._own_code import experiment_rules
 from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import Experiment, ExperimentError, parse_experiment, plans, read_experiment
+from bflnode.node.experiments.own_code import experiment_rules
 from bflnode.node.experiments.pool import InProcessPool
 from bflnode.node.experiments.run import checked_methods, population_options
 from bflnode.node.experiments.store import make_folder

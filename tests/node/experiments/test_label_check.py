@@ -15,7 +15,7 @@ from bflnode.node.experiments import aggregation
 from bflnode.node.experiments.file import ExperimentError, parse_experiment
 from bflnode.node.experiments.label_check import LabelChecks
 from bflnode.node.experiments.report import write_report
-from bflnode.node.workers.worker_protocol import AggregateJob
+from bflnode.node.workers.jobs import AggregateJob
 
 from .test_task import make, play
 

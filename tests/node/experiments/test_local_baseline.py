@@ -26,8 +26,8 @@ from bflnode.node.experiments.chain import VirtualChain
 from bflnode.node.experiments.file import ExperimentError
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.run_task import with_task_defaults
+from bflnode.node.workers.jobs import RecipeRun, TrainJob
 from bflnode.node.workers.learners import learner_for
-from bflnode.node.workers.worker_protocol import RecipeRun, TrainJob
 from tests.fl.encoders.tiny import install_tiny
 from tests.fl.recipes.modules import module_recipe
 from tests.fl.recipes.tiny import tiny_recipe

@@ -3,7 +3,7 @@ import tomli_w
 from click.testing import CliRunner
 
 from bflnode.fl.loaders.datasets import load_digits, save_shard
-from bflnode.node.commands.training.experiment import experiment
+from bflnode.node.cli.training.experiment import experiment
 from bflnode.node.experiments.file import ExperimentError, read_experiment
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.results import read_rounds, read_table

@@ -11,13 +11,13 @@ import pandas as pd
 import pytest
 from click.testing import CliRunner, Result
 
-from bflnode.node.cli import bflnode
-from bflnode.node.experiments._report_markup import latex_text, to_latex, to_markdown
+from bflnode.node.cli.root import bflnode
 from bflnode.node.experiments.file import ExperimentError, parse_experiment
 from bflnode.node.experiments.report import write_report
+from bflnode.node.experiments.report_markup import latex_text, to_latex, to_markdown
 from bflnode.node.experiments.results import RoundResult, last_rounds, spread
 from bflnode.node.experiments.store import TABLES, ExperimentFolder, RunState, make_folder, open_folder
-from bflnode.node.reports.result_table import ResultTable
+from bflnode.node.support.result_table import ResultTable
 
 FILE = """
 name = "made"

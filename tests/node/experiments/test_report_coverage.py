@@ -7,8 +7,8 @@ from math import isnan
 import pytest
 
 from bflnode.node.experiments import report as report_module
-from bflnode.node.experiments._comparison import compare
-from bflnode.node.experiments._report_figures import _figures
+from bflnode.node.experiments.comparison import compare
+from bflnode.node.experiments.report_figures import _figures
 from bflnode.storage.home_lock import HomeLock
 
 from .test_own_rules import make as make

@@ -31,8 +31,8 @@ from bflnode.node.experiments.pool import InProcessPool
 from bflnode.node.experiments.round import drawn_seed, model_id
 from bflnode.node.experiments.run import Progress, Workers, population_options, run_experiment
 from bflnode.node.experiments.store import ExperimentFolder, describe, make_folder, open_folder
-from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import (
+from bflnode.node.workers.handlers import run_job
+from bflnode.node.workers.jobs import (
     AggregateJob,
     LookAhead,
     MatrixJob,

@@ -250,7 +250,7 @@ def test_momentum_changes_paa_from_the_second_round(make: Make) -> None:
 
 def test_an_aggregator_compares_models_on_its_own_samples(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
     results = [play(make(OWN_PROBE), until=1).aggregation]
-    monkeypatch.setattr("bflnode.node.workers.round_schemes.PublicProbe", lambda *_: pytest.fail("public probe"))
+    monkeypatch.setattr("bflnode.node.workers.aggregation.schemes.PublicProbe", lambda *_: pytest.fail("public probe"))
     results.append(play(make(OWN_PROBE | {"psi": 1}), until=1).aggregation)
     assert len({result.triangle for result in results if result}) == 2
     with pytest.raises(ExperimentError, match="would publish raw samples"):

@@ -9,10 +9,10 @@ import numpy as np
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
-from bflnode.node.data.ingest import DataSource
-from bflnode.node.founding.introducing import Introduced, NewFounder, introduce
-from bflnode.node.founding.member import Member, SignedMember
-from bflnode.node.founding.network_file import Agreement, read_agreement
+from bflnode.node.ingest.source import DataSource
+from bflnode.node.membership.founding.introducing import Introduced, NewFounder, introduce
+from bflnode.node.membership.founding.member import Member, SignedMember
+from bflnode.node.membership.founding.network_file import Agreement, read_agreement
 
 NOW_MS = 1_700_000_000_000
 

@@ -25,8 +25,8 @@ from bflnode.consensus.state.membership import is_members_only
 from bflnode.consensus.state.tree import StateTree
 from bflnode.consensus.tendermint.messages import SignVote
 from bflnode.node.config.home import Home, read_genesis
-from bflnode.node.founding.continuation import Continuation, FoundingError, check_continuation
-from bflnode.node.founding.continued_genesis import continued_genesis
+from bflnode.node.membership.founding.continuation import Continuation, FoundingError, check_continuation
+from bflnode.node.membership.founding.continued_genesis import continued_genesis
 from bflnode.node.privacy.context import ContextReader
 from bflnode.storage.chain_store import ChainStore, Tip
 from bflnode.storage.signer_wal import DoubleSignError, SignerWal

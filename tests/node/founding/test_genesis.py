@@ -10,7 +10,7 @@ from bflnode.consensus.chain.specification import Weighting
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import TOKEN, Hash
 from bflnode.consensus.ledger import genesis_state
-from bflnode.node.founding.genesis import FoundingError, found, refuse_late
+from bflnode.node.membership.founding.genesis import FoundingError, found, refuse_late
 from tests.node.founding.founders import NETWORK, NOW_MS, TABLES, agreement, key_of, member
 
 FOUNDERS = ("north", "south", "east")

@@ -13,7 +13,7 @@ from bflnode.consensus.state.membership import admission_obstacle, is_bonding_cl
 from bflnode.node.config.account_names import read_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.founding.genesis import found
+from bflnode.node.membership.founding.genesis import found
 from tests.node.command_line import complaint, read, run
 from tests.node.founding.founders import NETWORK, agreement, key_of, member
 

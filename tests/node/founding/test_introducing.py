@@ -6,9 +6,9 @@ import pytest
 
 from bflnode.fl.models.architectures import architecture
 from bflnode.node.config.home import HomeError
-from bflnode.node.founding.genesis import found
-from bflnode.node.founding.member import read_members
-from bflnode.node.founding.network_file import read_agreement
+from bflnode.node.membership.founding.genesis import found
+from bflnode.node.membership.founding.member import read_members
+from bflnode.node.membership.founding.network_file import read_agreement
 from bflnode.storage.blob_store import BlobStore
 from tests.node.command_line import complaint, run
 from tests.node.founding.founders import NETWORK, NOW_MS, introduced

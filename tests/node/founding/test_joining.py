@@ -13,9 +13,9 @@ import pytest
 from bflnode.fl.data.samples import load_shard
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.founding.founding_file import comparison_code, founding_text, read_founding_file
-from bflnode.node.founding.genesis import found
-from bflnode.node.founding.joining import check_genesis
+from bflnode.node.membership.founding.founding_file import comparison_code, founding_text, read_founding_file
+from bflnode.node.membership.founding.genesis import found
+from bflnode.node.membership.founding.joining import check_genesis
 from bflnode.node.p2p.transport.network_key import load_network_key, sealed_network_key
 from bflnode.storage.blob_store import BlobStore
 from tests.node.command_line import complaint, read, run
@@ -204,7 +204,7 @@ def test_nobody_joins_unasked(folder: Path) -> None:
 def test_an_undialable_name_is_refused_by_init_and_in_an_earlier_releases_member_file(folder, monkeypatch) -> None:
     init = ("init", "--network", folder / "network.toml", "--name", "north", "--home", folder / "north")
     assert "peers cannot dial 'lab_pc'" in complaint(run(*init, "--address", "lab_pc"), 1)
-    monkeypatch.setattr("bflnode.node.founding.introducing.require_dialable", lambda _: None)
+    monkeypatch.setattr("bflnode.node.membership.founding.introducing.require_dialable", lambda _: None)
     read(*init, "--address", "lab_pc", "--host", "127.0.0.1")
 
     result = run("found", folder / "network.toml", *folder.glob("*/*.member"), "-o", folder / "other.json")

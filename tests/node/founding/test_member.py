@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.consensus.codec.types import Hash
 from bflnode.node.config.home import HomeError
-from bflnode.node.founding.member import SignedMember, read_members
+from bflnode.node.membership.founding.member import SignedMember, read_members
 from tests.node.founding.founders import key_of, member
 
 AGREED = Hash(bytes([7]) * 32)

@@ -10,7 +10,7 @@ from PIL import Image
 from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.home import HomeError
-from bflnode.node.founding.network_file import NetworkFile, draft_for_tables, draft_text, fitting_model
+from bflnode.node.membership.founding.network_file import NetworkFile, draft_for_tables, draft_text, fitting_model
 from bflnode.node.tasks.task_file import TaskSettings
 from tests.node.command_line import run
 from tests.node.founding.founders import NETWORK, SCHEMA, agreement

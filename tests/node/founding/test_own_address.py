@@ -7,7 +7,7 @@ import pytest
 
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings, load_configuration
-from bflnode.node.founding.own_address import address_fault, is_foreign, lost_address_warnings
+from bflnode.node.membership.founding.address import address_fault, is_foreign, lost_address_warnings
 from bflnode.node.p2p.transport.addresses import parse_address
 from bflnode.node.p2p.transport.hosts import NAME_RULE, host_to_listen_on
 from bflnode.node.p2p.transport.streams import TransportError

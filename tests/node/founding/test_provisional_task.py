@@ -9,11 +9,11 @@ import pytest
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.tensors.weights import serialize, table_of
 from bflnode.node.config.home import Home
-from bflnode.node.data.datasets import summary
-from bflnode.node.founding.founding_file import founding_text, read_founding_file
-from bflnode.node.founding.genesis import found
-from bflnode.node.founding.member import read_members
-from bflnode.node.founding.network_file import read_agreement
+from bflnode.node.ingest.summary import summary
+from bflnode.node.membership.founding.founding_file import founding_text, read_founding_file
+from bflnode.node.membership.founding.genesis import found
+from bflnode.node.membership.founding.member import read_members
+from bflnode.node.membership.founding.network_file import read_agreement
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.tasks.recipe_task import described_model
 from tests.fl.recipes.modules import module_recipe

@@ -15,9 +15,9 @@ import pytest
 from bflnode.consensus.chain.genesis import Origin
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.founding.continuation import Continuation
-from bflnode.node.founding.initialisation import NewHome
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.membership.founding.continuation import Continuation
+from bflnode.node.membership.founding.initialisation import NewHome
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.testnets import homes
 from bflnode.node.testnets.folder import load_testnet

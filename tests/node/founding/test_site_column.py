@@ -7,7 +7,7 @@ import pytest
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.support.progress import silent
-from bflnode.node.founding.sites import SiteNetworkOptions, data_of_all
+from bflnode.node.membership.founding.sites import SiteNetworkOptions, data_of_all
 from tests.fl.tables.checks.test_parsing import schema_of
 from tests.fl.tables.tables import csv_of
 

@@ -11,9 +11,9 @@ from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.state.membership import is_bonding_closed, voting_members
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.founding.continued_genesis import continued_genesis
-from bflnode.node.founding.founding_file import FoundingFile, founding_text, read_founding_file
-from bflnode.node.founding.genesis import Founded, found
+from bflnode.node.membership.founding.continued_genesis import continued_genesis
+from bflnode.node.membership.founding.founding_file import FoundingFile, founding_text, read_founding_file
+from bflnode.node.membership.founding.genesis import Founded, found
 from bflnode.node.p2p.about import chain_fault, genesis_digests
 from bflnode.node.p2p.messages import About
 from bflnode.node.testnets.folder import load_testnet

@@ -9,17 +9,17 @@ import trio
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.state.tables import current_validators
-from bflnode.node.commands.console.addresses import change_address, request_dial_back
-from bflnode.node.commands.operations.invitation import join_by_invitation
-from bflnode.node.commands.operations.new_home import JoinRequest
+from bflnode.node.cli.admin.invitation import join_by_invitation
+from bflnode.node.cli.admin.new_home import JoinRequest
+from bflnode.node.cli.console.addresses import change_address, request_dial_back
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import change_settings, load_configuration
 from bflnode.node.diagnosis.checks import CheckResult
 from bflnode.node.diagnosis.doctor import examine, inspect_node
-from bflnode.node.founding.own_address import store_address
-from bflnode.node.invitations import dial_back
-from bflnode.node.invitations.invitation import Invitation
-from bflnode.node.invitations.join_client import ask_inviter
+from bflnode.node.membership.founding.address import store_address
+from bflnode.node.membership.invitations import dial_back
+from bflnode.node.membership.invitations.invitation import Invitation
+from bflnode.node.membership.invitations.join_client import ask_inviter
 from bflnode.node.testnets.folder import free_ports
 from tests.node.command_line import complaint, run
 from tests.node.invitations import test_joining

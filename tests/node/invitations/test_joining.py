@@ -14,22 +14,22 @@ from bflnode.consensus.chain.transaction import Action, ActionKind, Decide
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.state.membership import governance, voting_members
 from bflnode.consensus.state.tables import ACCOUNTS, current_validators
-from bflnode.node.commands.operations.invitation import join_by_invitation
-from bflnode.node.commands.operations.new_home import JoinRequest
+from bflnode.node.chain.decision_file import DecisionFile
+from bflnode.node.cli.admin.invitation import join_by_invitation
+from bflnode.node.cli.admin.new_home import JoinRequest
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.founding import first_member
-from bflnode.node.invitations.invitation import Invitation
+from bflnode.node.membership.decisions import sent as sent_decisions
+from bflnode.node.membership.decisions.relay import POLL_S, DecisionOffer, DecisionRelay
+from bflnode.node.membership.decisions.sent import SentDecisions
+from bflnode.node.membership.founding import first_member
+from bflnode.node.membership.invitations.invitation import Invitation
 from bflnode.node.p2p import discovery
 from bflnode.node.p2p.messages import BLOCKS, CHUNKS, DECISIONS, FOLLOW, JOIN, MANIFESTS, PENDING, SNAPSHOTS
 from bflnode.node.p2p.network import RemoteRefusal
 from bflnode.node.p2p.transport.streams import PeerSession, TransportError
 from bflnode.node.privacy.datasets.rebuilt_home import is_on_hold
+from bflnode.node.queries.awaiting_owner import waiting
 from bflnode.node.runtime.node import Node
-from bflnode.node.state.decision_file import DecisionFile
-from bflnode.node.stewardship import sent_decisions
-from bflnode.node.stewardship.decision_relay import POLL_S, DecisionOffer, DecisionRelay
-from bflnode.node.stewardship.sent_decisions import SentDecisions
-from bflnode.node.stewardship.waiting import waiting
 from bflnode.node.testnets.folder import free_ports
 from tests.consensus.setups import make_keys
 from tests.node.command_line import complaint, run

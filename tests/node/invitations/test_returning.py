@@ -7,12 +7,12 @@ import trio
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.state.membership import governance
-from bflnode.node.commands.console.options import CommandError
-from bflnode.node.commands.operations.invitation import join_by_invitation
-from bflnode.node.commands.operations.new_home import JoinRequest
+from bflnode.node.cli.admin.invitation import join_by_invitation
+from bflnode.node.cli.admin.new_home import JoinRequest
+from bflnode.node.cli.console.options import CommandError
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.rebuilt_home import is_on_hold, load_former_use
-from bflnode.node.runtime.health import Cause
+from bflnode.node.runtime.health.findings import Cause
 from bflnode.node.runtime.node import Node
 from tests.node.command_line import complaint, read, run
 from tests.node.founding.test_home_setup import _tables  # noqa: F401 - a fixture

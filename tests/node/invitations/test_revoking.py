@@ -10,12 +10,12 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.governance.decisions import check_draft
 from bflnode.consensus.state.membership import governance, is_removed
 from bflnode.node.bft.transaction_relay import REFUSED_RATE
+from bflnode.node.chain.decision_file import DecisionFile
 from bflnode.node.config.home import Home
+from bflnode.node.membership.decisions import relay
+from bflnode.node.membership.decisions.revocations import Revocation, revoke_request
+from bflnode.node.membership.decisions.sent import SentDecisions, next_workspace, unnumbered
 from bflnode.node.p2p.messages import Batch
-from bflnode.node.state.decision_file import DecisionFile
-from bflnode.node.stewardship import decision_relay
-from bflnode.node.stewardship.revocations import Revocation, revoke_request
-from bflnode.node.stewardship.sent_decisions import SentDecisions, next_workspace, unnumbered
 from tests.consensus.setups import make_keys
 from tests.node.command_line import complaint
 from tests.node.invitations import test_joining
@@ -66,7 +66,7 @@ async def test_an_informed_validator_neither_keeps_nor_proposes_a_revoked_reques
     request = signed_request(founder, "ghost")
 
     with monkeypatch.context() as patch:
-        patch.setattr(decision_relay, "POLL_S", 3600)  # so that only the proposer can notice the revocation
+        patch.setattr(relay, "POLL_S", 3600)  # so that only the proposer can notice the revocation
         async with opened([founder], **IDLE) as (north,):
             waiting = await north.duty_runner.send(request.decision)
             SentDecisions(founder).add_approvals(request)

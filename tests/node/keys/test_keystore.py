@@ -12,7 +12,7 @@ import pytest
 from nacl.pwhash import argon2id
 
 from bflnode.consensus.codec.keys import SecretKey, account_text
-from bflnode.node.commands.operations import keys as verbs_of_keys
+from bflnode.node.cli.admin import keys as verbs_of_keys
 from bflnode.node.config.home import Home, HomeError, make_home, read_account, read_secret_key
 from bflnode.node.keys import keystore as protected_key
 from bflnode.node.keys.keystore import PASSPHRASE_FILE_VARIABLE, ProtectedKey, ProtectedKeyError

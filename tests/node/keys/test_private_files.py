@@ -13,7 +13,7 @@ from bflnode.node.config.settings import load_configuration
 from bflnode.node.daemon import Started, _write_address_file
 from bflnode.node.diagnosis.machine import private_data_check
 from bflnode.node.experiments.store import RunFolder
-from bflnode.node.keys.private_files import close_to_others, is_open_to_all, make_private_folder
+from bflnode.node.support.private_files import close_to_others, is_open_to_all, make_private_folder
 from bflnode.node.testnets import processes
 from tests.node.nodes import opened, small_network
 from tests.ready_python import starting_at_once

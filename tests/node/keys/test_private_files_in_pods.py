@@ -2,7 +2,7 @@ import os
 
 import pytest
 
-from bflnode.node.keys.private_files import rights_of_others
+from bflnode.node.support.private_files import rights_of_others
 
 
 @pytest.mark.parametrize(

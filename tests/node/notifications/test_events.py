@@ -9,7 +9,7 @@ from bflnode.node.notifications.events import EndedTask, EventDetector
 from bflnode.node.notifications.messages import new_notification
 from bflnode.node.notifications.outbox import MAX_AGE_MS, MAX_QUEUED, Outbox, outbox_file, read_outbox
 from bflnode.node.notifications.service import OutboxSender
-from bflnode.node.stewardship.waiting import Waiting
+from bflnode.node.queries.awaiting_owner import Waiting
 
 TASK = Waiting("task", "aa", "name", "/steward/tasks/aa")
 DECISION = Waiting("decision", "dd", "Decision 1", "/steward/decisions/dd")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from bflnode.node.operations._approval import carry_out
+from bflnode.node.actions.approval import carry_out
 from bflnode.node.privacy.policy import PolicyError
 from tests.node.privacy.test_recipe_tasks import RecipeSite
 from tests.node.stewardship.test_approval_plan import plan

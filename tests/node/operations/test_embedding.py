@@ -11,17 +11,17 @@ import pytest
 from PIL import Image
 
 from bflnode.fl.data.samples import DatasetError, load_shard
-from bflnode.node.commands.datasets.approval import open_gate
+from bflnode.node.actions.approval import embed
+from bflnode.node.cli.datasets.approval import open_gate
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.operations._approval import embed
-from bflnode.node.privacy.datasets._image_sources import image_sources
+from bflnode.node.owner.approval_plan import PROGRAM, ApprovalRequest, plan_approval
+from bflnode.node.owner.approvals import Choices
+from bflnode.node.owner.embedding import plan_embedding
+from bflnode.node.owner.task_review import review_task
+from bflnode.node.privacy.datasets.image_sources import image_sources
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.ledger import Event
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state.privacy_ledger import Event
-from bflnode.node.stewardship._approval_plan import PROGRAM, ApprovalRequest, plan_approval
-from bflnode.node.stewardship._embedding import plan_embedding
-from bflnode.node.stewardship.approvals import Choices
-from bflnode.node.stewardship.task_review import review_task
 from bflnode.node.testnets.folder import free_ports
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import complaint, read, run

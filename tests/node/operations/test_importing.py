@@ -6,10 +6,10 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
+from bflnode.node.actions.errors import ArgumentError, OperationError
+from bflnode.node.actions.importing.dataset import NewDataset, import_dataset
 from bflnode.node.config.home import Home
-from bflnode.node.data.ingest import DataSource
-from bflnode.node.operations.errors import ArgumentError, OperationError
-from bflnode.node.operations.importing import NewDataset, import_dataset
+from bflnode.node.ingest.source import DataSource
 from tests.node.command_line import complaint, read, run
 from tests.node.privacy.sites import Site, patients
 

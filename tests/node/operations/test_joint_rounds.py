@@ -9,11 +9,11 @@ import pytest
 from bflnode.consensus.chain.terms import NO_BLOB, terms_in_force
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.fl.models.model_file import ModelDescription
-from bflnode.node.commands.training.publish_settings import publish_settings
-from bflnode.node.data.model_files import content_id, with_description
-from bflnode.node.operations import drafting
-from bflnode.node.operations.training_review import training_notes
-from bflnode.node.state.result_groups import joint_rounds_command
+from bflnode.node.actions.publishing import drafting
+from bflnode.node.actions.publishing.training_review import training_notes
+from bflnode.node.cli.training.publish_settings import publish_settings
+from bflnode.node.models.model_files import content_id, with_description
+from bflnode.node.models.result_groups import joint_rounds_command
 from bflnode.node.studies.repeats.task_values import task_values
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings

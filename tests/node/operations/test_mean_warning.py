@@ -7,10 +7,10 @@ import pytest
 
 from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.operations.local_models import chosen_kind
+from bflnode.node.actions.prediction.local_models import chosen_kind
 from bflnode.node.queries.models import _add_means
+from bflnode.node.workers.jobs import Candidate, SiteScoreJob
 from bflnode.node.workers.scoring_jobs import run_site_scores
-from bflnode.node.workers.worker_protocol import Candidate, SiteScoreJob
 from tests.fl.sums.linear_data import sample, true_model
 
 pytestmark = pytest.mark.slow

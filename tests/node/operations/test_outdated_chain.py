@@ -5,13 +5,13 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.node.actions.errors import OperationError
+from bflnode.node.actions.publishing.drafting import draft_task
+from bflnode.node.actions.publishing.publish import publish_draft, require_publishable
+from bflnode.node.actions.publishing.review import review_draft
 from bflnode.node.config.home import Home
-from bflnode.node.operations.drafting import draft_task
-from bflnode.node.operations.errors import OperationError
-from bflnode.node.operations.publishing import publish_draft, require_publishable
-from bflnode.node.operations.review import review_draft
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.studies._earlier_task import read_earlier_task
+from bflnode.node.studies.earlier_task import read_earlier_task
 from bflnode.node.tasks.builder import toml_spelling
 from bflnode.node.tasks.outdated import chain_obstacle
 from bflnode.node.tasks.task_file import nest, parse_settings

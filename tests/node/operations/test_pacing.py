@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from bflnode.fl.data.samples import load_shard
-from bflnode.node.operations._pacing import dataset_epsilons
-from bflnode.node.operations.quote import _pacing_text
-from bflnode.node.privacy.owner.enrolment import Consent, gate_refusal
+from bflnode.node.actions.publishing.pacing import dataset_epsilons
+from bflnode.node.actions.publishing.quote import _pacing_text
+from bflnode.node.owner.enrolment import Consent, gate_refusal
 from tests.node.privacy.sites import Site
 
 MODELS = {

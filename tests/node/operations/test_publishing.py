@@ -2,12 +2,12 @@
 
 import pytest
 
+from bflnode.node.actions.errors import NodeStoppedError
+from bflnode.node.actions.publishing.drafting import draft_task
+from bflnode.node.actions.publishing.publish import cancel_task, require_publishable
+from bflnode.node.actions.publishing.quote import plan_text
+from bflnode.node.actions.publishing.review import review_draft
 from bflnode.node.config.home import Home
-from bflnode.node.operations.drafting import draft_task
-from bflnode.node.operations.errors import NodeStoppedError
-from bflnode.node.operations.publishing import cancel_task, require_publishable
-from bflnode.node.operations.quote import plan_text
-from bflnode.node.operations.review import review_draft
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks.task_file import read_order
 from tests.node.command_line import complaint, run

@@ -8,11 +8,11 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
+from bflnode.node.actions.importing.sources import table_of_task
+from bflnode.node.actions.publishing.drafting import draft_task
+from bflnode.node.actions.schema_version import with_home_version
 from bflnode.node.config.home import Home
-from bflnode.node.data.datasets import schema_blob
-from bflnode.node.operations.drafting import draft_task
-from bflnode.node.operations.schema_version import with_home_version
-from bflnode.node.operations.sources import table_of_task
+from bflnode.node.ingest.summary import schema_blob
 from bflnode.node.tasks.task_file import parse_settings
 from tests.node.command_line import read
 from tests.node.privacy.sites import patients

@@ -16,7 +16,7 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.p2p.adapters.libp2p_repairs import MAX_STREAMS_PER_PROTOCOL
 from bflnode.node.p2p.messages import CHUNKS, STATUS, TRANSACTIONS, Batch, FinalBlock, blocks_topic
 from bflnode.node.p2p.network import RemoteRefusal, TransportError, open_network
-from bflnode.node.p2p.transport.gate import ACCEPTS_BURST, MAX_HANDSHAKES_PER_ADDRESS, ConnectionGater
+from bflnode.node.p2p.transport.connection_gater import ACCEPTS_BURST, MAX_HANDSHAKES_PER_ADDRESS, ConnectionGater
 from bflnode.node.p2p.transport.rate_limits import GOSSIP, Rate
 from tests.node.bft.test_transaction_relay import transfer
 from tests.node.networks import ASK, PUSH, TOPIC, Recorder, config, echo_works, eventually, networks, pair, raw_stream

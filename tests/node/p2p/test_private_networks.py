@@ -6,7 +6,7 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.adapters.libp2p_greetings import Greeting, hear_greeting

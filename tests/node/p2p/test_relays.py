@@ -20,7 +20,7 @@ from bflnode.node.p2p.messages import LOCATE, RELAY, AccountList, LocateRequest
 from bflnode.node.p2p.network import RemoteRefusal
 from bflnode.node.runtime.node import Node
 from bflnode.node.sync.announcements import FinalBlocks
-from bflnode.node.sync.synchroniser import BlockSync
+from bflnode.node.sync.block_sync import BlockSync
 from tests.node.drivers import PARAMETERS, genesis_of, key_of
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, send

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.node.pages import advice
+from bflnode.node.dashboard import advice
 from bflnode.node.privacy.disclosure.differencing import _ACCEPT
 
 

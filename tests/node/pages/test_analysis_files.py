@@ -14,12 +14,12 @@ import numpy as np
 import pytest
 
 from bflnode.fl.analyses.regressions.inference import estimate, spline_curve
-from bflnode.node.commands.training.analysis_output import FileRequest
+from bflnode.node.cli.training.analysis_output import FileRequest
 from bflnode.node.reports.analysis_export import by_stem
 from bflnode.node.reports.analysis_files import result_files, write_files
 from bflnode.node.reports.analysis_plots import FigureError, figures, without_terms
 from bflnode.node.reports.drawing import text_width
-from bflnode.node.reports.result_table import ResultTable
+from bflnode.node.support.result_table import ResultTable
 from tests.fl.sums.analyses.clinical import COLON, SPLINE, PlannedStudy, read
 from tests.fl.sums.private.test_private_analyses import clinic, run, sample
 

@@ -9,8 +9,8 @@ from click.testing import CliRunner
 
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.node.api.learning_types import WorthRound
-from bflnode.node.cli import bflnode
-from bflnode.node.pages.contribution import contribution_chart, contribution_rows
+from bflnode.node.cli.root import bflnode
+from bflnode.node.dashboard.contribution import contribution_chart, contribution_rows
 from bflnode.node.queries.contribution import summarise_contribution
 from tests.node.pages.test_site import visitor
 from tests.node.queries.test_contribution import learned

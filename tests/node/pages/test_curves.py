@@ -12,9 +12,9 @@ import pytest
 import bflnode
 from bflnode.fl.tables.schemas.columns import CategoryColumn
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.commands.training import _inspected_model
-from bflnode.node.pages._curves import CurveSections
-from bflnode.node.pages.site import Pages
+from bflnode.node.cli.training import inspected_model
+from bflnode.node.dashboard.curves import CurveSections
+from bflnode.node.dashboard.public_pages import Pages
 from tests.fl.models.gam_models import (
     COLUMNS,
     MARKUP,
@@ -42,7 +42,7 @@ def found(tmp_path, monkeypatch):
     answer |= {"architecture": network_of(schema).id, "is_initial": False, "needs_code_approval": False}
     answer |= {"path": "model", "schema": "ef" * 32, "schema_path": "schema", "input_version": 1}
     answer |= {"omits_class_rates": False, "is_private": False, "is_finished": True}
-    monkeypatch.setattr(_inspected_model, "find_model", lambda *_, **__: answer)
+    monkeypatch.setattr(inspected_model, "find_model", lambda *_, **__: answer)
     return answer
 
 
@@ -166,7 +166,7 @@ def test_inspecting_a_file_imports_no_torch():
     write_model(Path("gam"), "gam", schema_of(2))
     code = """
 import sys
-from bflnode.node.commands.training import _curves, importance
+from bflnode.node.cli.training import _curves, importance
 for command in _curves.model_curves, importance.model_importance:
     command(["--model", "gam"], standalone_mode=False)
 sys.exit("torch" in sys.modules)

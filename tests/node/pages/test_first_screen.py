@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.scoring.evaluation import Evaluation
-from bflnode.node.pages.shown import Gain, gain
-from bflnode.node.state.journal import Journal, RoundEntry
-from bflnode.node.state.verdicts import running_verdict
+from bflnode.node.dashboard.formatting import Gain, gain
+from bflnode.node.journal import Journal, RoundEntry
+from bflnode.node.models.verdicts import running_verdict
 from tests.consensus.economy.contract_harness import cancel, ordered
 from tests.node.stored_homes import home_of
 

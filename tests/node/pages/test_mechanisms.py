@@ -7,10 +7,10 @@ import pytest
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.formatting import size_text
+from bflnode.node.journal import Journal
 from bflnode.node.queries import rounds, transactions
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state.journal import Journal
+from bflnode.node.support.formatting import size_text
 from tests.consensus.economy.contract_harness import TERMS, ordered
 from tests.consensus.harness import opened
 from tests.consensus.rounds.test_screening import FAULTY, FOUR, play

@@ -6,11 +6,11 @@ import pytest
 
 from bflnode.fl.scoring.comparison import BestAlone, CalibrationBin, Comparison, Score
 from bflnode.fl.scoring.evaluation import Evaluation
+from bflnode.node import journal as journal_module
+from bflnode.node.journal import Journal, RoundEntry
 from bflnode.node.queries import rounds
-from bflnode.node.queries.inspector import ChainQueries
+from bflnode.node.queries.chain_queries import ChainQueries
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state import journal as journal_module
-from bflnode.node.state.journal import Journal, RoundEntry
 from tests.consensus.economy.contract_harness import TERMS, ordered
 from tests.node.pages.test_site import visitor
 from tests.node.stored_homes import home_of

@@ -18,11 +18,11 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import Hash
 from bflnode.node.config.home import Home
-from bflnode.node.pages.chart import chart
-from bflnode.node.pages.shown import gain_text, ranked, tokens
-from bflnode.node.pages.site import Pages
+from bflnode.node.dashboard.chart import chart
+from bflnode.node.dashboard.formatting import gain_text, ranked, tokens
+from bflnode.node.dashboard.public_pages import Pages
+from bflnode.node.journal import Journal
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state.journal import Journal
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, ordered
 from tests.consensus.harness import learned, opened
 from tests.node.stored_homes import home_of, learning_home

@@ -14,7 +14,7 @@ from starlette.testclient import TestClient
 from bflnode.fl.analyses.results import Findings
 from bflnode.node.api.learning_types import CalibrationBin
 from bflnode.node.api.methods import NodeApi
-from bflnode.node.pages import _curves, shown, site
+from bflnode.node.dashboard import curves, formatting, public_pages
 from bflnode.node.reports import analysis_plots
 
 
@@ -83,13 +83,13 @@ def test_what_templates_read_is_in_the_types_of_answers(monkeypatch: pytest.Monk
             found["participants"][0]["account"] = "in no round"
         return found
 
-    monkeypatch.setattr(site, "Environment", ReadingAll)
+    monkeypatch.setattr(public_pages, "Environment", ReadingAll)
     monkeypatch.setitem(FILTERS, "default", lambda value, _: value)
-    monkeypatch.setattr(shown, "OPEN", ("",))  # so that a task is the best
+    monkeypatch.setattr(formatting, "OPEN", ("",))  # so that a task is the best
     # These answers do not add up to a model, so Python code that derives figures from them is tested elsewhere.
     monkeypatch.setattr(analysis_plots, "figures", lambda *_: {"a": analysis_plots.Figure("forest", "", "", "", "")})
-    monkeypatch.setattr(_curves.CurveSections, "of", AsyncMock(return_value=_curves.Section((("a", ""),))))
-    pages = site.Pages(answer).routes()
+    monkeypatch.setattr(curves.CurveSections, "of", AsyncMock(return_value=curves.Section((("a", ""),))))
+    pages = public_pages.Pages(answer).routes()
     with TestClient(Starlette(routes=[Route(path, page) for path, page in pages.items()])) as browser:
         expected = dict.fromkeys(pages, 200) | {"/tasks/{task}/files/{name}": 404}
         assert {path: browser.get(path).status_code for path in pages} == expected

@@ -20,13 +20,13 @@ from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.loading import TableOptions, read_site
 from bflnode.node.config.home import Home, write_seed
+from bflnode.node.owner.enrolment import Consent, approve, register
+from bflnode.node.owner.importing import store_dataset
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.differencing import with_overlaps
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner.enrolment import Consent, approve, register
-from bflnode.node.privacy.owner.importing import store_dataset
-from bflnode.node.state.privacy_ledger import Approval, Event
+from bflnode.node.privacy.ledger import Approval, Event
 from bflnode.node.workers.sum_jobs import sum_task
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import ORDER, TERMS

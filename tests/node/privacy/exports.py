@@ -7,13 +7,13 @@ from collections import defaultdict
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import all_records
 from bflnode.node.config.home import Home
+from bflnode.node.journal import Journal
 from bflnode.node.privacy.accounting.history import import_history
 from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.datasets import rebuilt_home
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.state.journal import Journal
-from bflnode.node.state.privacy_ledger import RELEASES
+from bflnode.node.privacy.ledger import RELEASES
 from tests.node.command_line import complaint, run
 
 from .sites import Site
@@ -127,4 +127,4 @@ def showing_the_chain(monkeypatch, hospital):
         return store, hospital().context, []
 
     for module in ("importing", "datasets"):
-        monkeypatch.setattr(f"bflnode.node.operations.{module}.open_datasets", open_datasets)
+        monkeypatch.setattr(f"bflnode.node.actions.{module}.open_datasets", open_datasets)

@@ -7,13 +7,13 @@ from dataclasses import replace
 from bflnode.consensus.chain.task import Participant
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
+from bflnode.node.owner.enrolment import register
+from bflnode.node.owner.node_registration import registered_dataset
+from bflnode.node.owner.overview import budget_json
+from bflnode.node.owner.setup import genesis_context
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner._node_registration import registered_dataset
-from bflnode.node.privacy.owner.enrolment import register
-from bflnode.node.privacy.owner.overview import budget_json
-from bflnode.node.privacy.owner.setup import genesis_context
-from bflnode.node.state.privacy_ledger import Approval
+from bflnode.node.privacy.ledger import Approval
 from bflnode.node.testnets.folder import free_ports
 from tests.node.command_line import read
 

@@ -16,9 +16,9 @@ from bflnode.consensus.chain.terms import RecipeTraining
 from bflnode.consensus.state.tables import PARTICIPANTS, participant_key
 from bflnode.fl.data.manifest import ModuleSpec, TaskManifest
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.data.recipe_sandbox import ModelBuildError
-from bflnode.node.data.recipes import RecipeFailedError, RecipeStore
-from bflnode.node.stewardship.approvals import Choices, prepare_approval
+from bflnode.node.ingest.recipe_sandbox import ModelBuildError
+from bflnode.node.ingest.recipes import RecipeFailedError, RecipeStore
+from bflnode.node.owner.approvals import Choices, prepare_approval
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.storage.blob_store import BlobStore
 from tests.contrib.test_recipe_sandbox import skip_without_bubblewrap
@@ -79,7 +79,7 @@ def approve(site):
 @pytest.mark.parametrize("has_manifest", [True, False])
 @pytest.mark.parametrize("step", [approve, lambda site: site.register(1, "scans")], ids=["approve", "register"])
 def test_a_site_stays_out_until_the_model_builds(tmp_path, monkeypatch, step, has_manifest):
-    monkeypatch.setattr("bflnode.node.data.recipes.RECOUNT_S", 0)
+    monkeypatch.setattr("bflnode.node.ingest.recipes.RECOUNT_S", 0)
     base = tmp_path / "base.npy"
     site = site_that_builds_with(tmp_path, f"np.load({str(base)!r})")
     add(site, "--no-sandbox")

@@ -17,25 +17,25 @@ from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.economy.repetition import successor_id
 from bflnode.consensus.state.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
-from bflnode.node.cli import bflnode
+from bflnode.node.actions import sending
+from bflnode.node.actions.prediction.local_dataset import approved_dataset
+from bflnode.node.cli.root import bflnode
 from bflnode.node.config.settings import change_settings
-from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.operations import sending
-from bflnode.node.operations._local_dataset import approved_dataset
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.owner import enrolment
+from bflnode.node.owner.approvals import Choices, prepare_approval
+from bflnode.node.owner.binding import choose_dataset
+from bflnode.node.owner.importing import store_dataset
+from bflnode.node.owner.node_registration import register_by_node
+from bflnode.node.owner.overview import pending_tasks
 from bflnode.node.privacy.context import GateContext
+from bflnode.node.privacy.dataset_choices import recorded_choice, save_advance_choice
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.owner import enrolment
-from bflnode.node.privacy.owner._binding import choose_dataset
-from bflnode.node.privacy.owner._node_registration import register_by_node
-from bflnode.node.privacy.owner.importing import store_dataset
-from bflnode.node.privacy.owner.overview import pending_tasks
+from bflnode.node.privacy.ledger import RELEASES, Event
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import PublicMethods
-from bflnode.node.state._dataset_choices import recorded_choice, save_advance_choice
-from bflnode.node.state.privacy_ledger import RELEASES, Event
-from bflnode.node.stewardship.approvals import Choices, prepare_approval
-from bflnode.node.testnets._dataset_choice import recipe_dataset
+from bflnode.node.testnets.dataset_choice import recipe_dataset
 from bflnode.studies import SettingsError, connect, start_testnet
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import by_command, by_program, running, small_network, until, until_done, until_scored

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from bflnode.node.owner.enrolment import Consent, approve, gate_refusal
+from bflnode.node.owner.overview import offer
 from bflnode.node.privacy.budget_text import cost_text
-from bflnode.node.privacy.owner.enrolment import Consent, approve, gate_refusal
-from bflnode.node.privacy.owner.overview import offer
 from bflnode.node.privacy.policy import PolicyError
 
 from .sites import Site, patients

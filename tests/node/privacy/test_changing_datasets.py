@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from bflnode.node.owner.approvals import Choices, prepare_approval
+from bflnode.node.owner.descriptions import NEXT_ROUND
+from bflnode.node.owner.task_review import review_task
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.stewardship.approvals import Choices, prepare_approval
-from bflnode.node.stewardship.descriptions import NEXT_ROUND
-from bflnode.node.stewardship.task_review import review_task
 
 from .sites import Site, patients
 

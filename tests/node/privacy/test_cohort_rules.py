@@ -10,9 +10,9 @@ from bflnode.consensus.chain.transaction import TaskAbstain
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.formulas.plan import Analysis, Plan
 from bflnode.fl.formulas.terms import Factor
+from bflnode.node.owner.enrolment import Consent, approve
+from bflnode.node.owner.query import task_query
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, awaits_abstention
-from bflnode.node.privacy.owner.enrolment import Consent, approve
-from bflnode.node.privacy.owner.query import task_query
 from bflnode.node.privacy.policy import PolicyError
 from tests.consensus.economy.contract_harness import cancel
 from tests.simulation.masking_world import World

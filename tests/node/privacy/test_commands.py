@@ -11,14 +11,14 @@ import pytest
 
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.state.tables import all_tasks
-from bflnode.node.commands.operations import founding
+from bflnode.node.cli.admin import founding
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
 from bflnode.node.diagnosis.debug_dump import write_dump
+from bflnode.node.privacy.ledger import Event, approved_tasks
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import PublicMethods
 from bflnode.node.rpc.server import make_application
-from bflnode.node.state.privacy_ledger import Event, approved_tasks
 from tests.node.command_line import complaint, read, run
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, running, until, until_done
@@ -96,7 +96,7 @@ def test_a_copy_of_a_dataset_keeps_its_requesters_and_its_unit(tmp_path):
 
 
 def test_a_report_file_above_the_size_limit_is_refused_for_its_size(tmp_path, monkeypatch):
-    monkeypatch.setattr("bflnode.node.commands.datasets.data_report.MAX_REPORT_BYTES", 10)
+    monkeypatch.setattr("bflnode.node.cli.datasets.data_report.MAX_REPORT_BYTES", 10)
     (tmp_path / "report.json").write_text(json.dumps({"report": "genuine or not"}))
     assert "has more than 10 bytes" in complaint(run("data", "report", "--verify", tmp_path / "report.json"), 1)
 

@@ -5,15 +5,15 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.operations._approval import carry_out
+from bflnode.node.actions.approval import carry_out
+from bflnode.node.owner.approval_plan import ApprovalRequest, plan_approval
+from bflnode.node.owner.approvals import Choices, prepare_approval, reject_task
+from bflnode.node.owner.enrolment import Consent, approve
+from bflnode.node.owner.risk_list import task_risks
+from bflnode.node.owner.task_review import approve_reviewed, review_task
 from bflnode.node.privacy.disclosure.risks import RISKS, RiskError
-from bflnode.node.privacy.owner.enrolment import Consent, approve
-from bflnode.node.privacy.owner.risk_list import task_risks
+from bflnode.node.privacy.ledger import RELEASES, Event
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import RELEASES, Event
-from bflnode.node.stewardship._approval_plan import ApprovalRequest, plan_approval
-from bflnode.node.stewardship.approvals import Choices, prepare_approval, reject_task
-from bflnode.node.stewardship.task_review import approve_reviewed, review_task
 
 from . import test_trees
 from .consortium import Consortium, colon_rows

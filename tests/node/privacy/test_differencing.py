@@ -10,10 +10,10 @@ from bflnode.fl.analyses.differencing import overlaps
 from bflnode.fl.formulas.plans.building import build_plan
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.node.owner.enrolment import Consent, approve
+from bflnode.node.owner.importing import store_dataset
+from bflnode.node.owner.query import task_query
 from bflnode.node.privacy.context import GateContext
-from bflnode.node.privacy.owner.enrolment import Consent, approve
-from bflnode.node.privacy.owner.importing import store_dataset
-from bflnode.node.privacy.owner.query import task_query
 from bflnode.node.privacy.policy import PolicyError
 from tests.simulation import masking_world
 

@@ -2,15 +2,15 @@
 
 import pytest
 
+from bflnode.node.owner.approvals import Choices, prepare_approval
+from bflnode.node.owner.enrolment import Consent, approval_entry, approve, register
+from bflnode.node.owner.overview import pending_tasks
+from bflnode.node.owner.setup import genesis_context
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.risks import RiskError
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner.enrolment import Consent, approval_entry, approve, register
-from bflnode.node.privacy.owner.overview import pending_tasks
-from bflnode.node.privacy.owner.setup import genesis_context
+from bflnode.node.privacy.ledger import Approval
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Approval
-from bflnode.node.stewardship.approvals import Choices, prepare_approval
 from bflnode.node.testnets.folder import load_testnet
 from tests.node.command_line import run
 from tests.node.privacy.consortium import Consortium, colon_rows

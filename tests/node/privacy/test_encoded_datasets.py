@@ -14,13 +14,13 @@ from bflnode.fl.data.manifest import Preprocessing, TaskManifest
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import split_by_key
 from bflnode.node.config.home import Home
-from bflnode.node.founding.member import read_members
+from bflnode.node.membership.founding.member import read_members
+from bflnode.node.owner.overview import pending_tasks
+from bflnode.node.owner.setup import genesis_context
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner.overview import pending_tasks
-from bflnode.node.privacy.owner.setup import genesis_context
-from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import TrainJob
+from bflnode.node.workers.handlers import run_job
+from bflnode.node.workers.jobs import TrainJob
 from bflnode.storage.blob_store import BlobStore
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import complaint, read, run

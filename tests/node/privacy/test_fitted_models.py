@@ -4,11 +4,11 @@ import subprocess
 
 import pytest
 
+from bflnode.node.owner.descriptions import withdrawal_consequences
+from bflnode.node.owner.importing import store_dataset
 from bflnode.node.privacy.datasets.rebuilt_home import record_origin
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import plan_json, withdraw
-from bflnode.node.privacy.owner.importing import store_dataset
-from bflnode.node.stewardship.descriptions import withdrawal_consequences
 from tests.node.privacy.consortium import Consortium, colon_rows
 from tests.node.privacy.sites import Site, patients
 from tests.node.privacy.test_differencing import DICTIONARY, EVERYONE

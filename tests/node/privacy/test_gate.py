@@ -12,14 +12,14 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.samples import LabelledData, joined, load_shard, save_shard
 from bflnode.fl.dp.accounting import COUNT_COST, cost_at, delta_of, noisy_count, task_cost
 from bflnode.fl.loaders.options import split_off_tests
-from bflnode.node.founding.member import read_members
+from bflnode.node.membership.founding.member import read_members
+from bflnode.node.owner.enrolment import Consent, approve, register, reject
+from bflnode.node.owner.importing import store_dataset
 from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner.enrolment import Consent, approve, register, reject
-from bflnode.node.privacy.owner.importing import store_dataset
+from bflnode.node.privacy.ledger import Approval, Event
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Approval, Event
 from bflnode.storage.errors import StorageError
 from tests.node.command_line import complaint, run
 

@@ -20,17 +20,17 @@ from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.commands.datasets import data
+from bflnode.node.cli.datasets import data
 from bflnode.node.config.home import Home
-from bflnode.node.data.datasets import schema_blob
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.diagnosis.debug_dump import write_dump
+from bflnode.node.ingest.summary import schema_blob
+from bflnode.node.owner.importing import store_dataset
+from bflnode.node.owner.inheritance import RULES
 from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.owner.importing import store_dataset
-from bflnode.node.privacy.owner.inheritance import RULES
+from bflnode.node.privacy.ledger import Event, LedgerEntry
 from bflnode.node.privacy.policy import Policy, PolicyError
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import complaint, read, run
 

@@ -8,9 +8,9 @@ import torch
 from bflnode.consensus.chain.terms import NO_BLOB, RecipeTraining
 from bflnode.fl.data.manifest import ModuleSpec, TaskManifest
 from bflnode.fl.models.own_network import without_added_axes
-from bflnode.node.data.datasets import summary
+from bflnode.node.ingest.summary import summary
+from bflnode.node.owner.approvals import Choices, prepare_approval
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.stewardship.approvals import Choices, prepare_approval
 from bflnode.storage.blob_store import BlobStore
 
 from .test_recipe_tasks import RecipeSite

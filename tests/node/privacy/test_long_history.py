@@ -13,7 +13,7 @@ from bflnode.node.privacy.accounting.budget import EVERY_BUDGET, balance, unacco
 from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.context import ContextReader
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
+from bflnode.node.privacy.ledger import Event, LedgerEntry
 from tests.consensus import old_tasks
 from tests.consensus.economy.contract_harness import network
 from tests.consensus.harness import Harness

@@ -8,11 +8,11 @@ import trio
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.diagnosis.data_faults import data_faults
+from bflnode.node.journal import Journal
 from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.datasets.recorded_policy import recorded_policy
 from bflnode.node.privacy.policy import Policy, PolicyError, load_policies
-from bflnode.node.runtime.health import Cause
-from bflnode.node.state.journal import Journal
+from bflnode.node.runtime.health.findings import Cause
 from tests.node.command_line import complaint, run
 from tests.node.nodes import opened
 from tests.node.privacy.sites import Site, patients

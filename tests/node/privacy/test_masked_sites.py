@@ -7,15 +7,15 @@ import pytest
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
+from bflnode.node.owner.approvals import Choices, prepare_approval
+from bflnode.node.owner.enrolment import Consent, approval_entry, approve
+from bflnode.node.owner.node_registration import register_by_node
+from bflnode.node.owner.overview import pending_tasks
+from bflnode.node.owner.risk_list import task_risks
 from bflnode.node.privacy.disclosure.risks import RiskError
-from bflnode.node.privacy.owner._node_registration import register_by_node
-from bflnode.node.privacy.owner.enrolment import Consent, approval_entry, approve
-from bflnode.node.privacy.owner.overview import pending_tasks
-from bflnode.node.privacy.owner.risk_list import task_risks
+from bflnode.node.privacy.ledger import Event, LedgerEntry
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.tasks import status_reason
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
-from bflnode.node.stewardship.approvals import Choices, prepare_approval
 from tests.simulation.masking_world import World
 
 from .sites import Site, patients

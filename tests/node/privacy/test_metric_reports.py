@@ -14,16 +14,16 @@ from bflnode.consensus.rounds.duties import CohortMember, MaskUpdate
 from bflnode.fl.data.samples import LabelledData, save_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.scoring.site_metric import bounded_metric, metric_bound
+from bflnode.node.owner.approvals import Choices, prepare_approval
+from bflnode.node.owner.enrolment import Consent
 from bflnode.node.privacy.disclosure.supplied_weights import DEFAULT_SEED
 from bflnode.node.privacy.outputs.masks import masked_report, public_key, view_of
 from bflnode.node.privacy.outputs.metric_reports import NoReportError, Reporter, noisy_report
-from bflnode.node.privacy.owner.enrolment import Consent
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.stewardship.approvals import Choices, prepare_approval
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import TaskSettingsError
+from bflnode.node.tasks.entry_points import PUBLISHED
 from bflnode.node.tasks.task_file import TaskSettings, parse_settings
-from bflnode.node.tasks.venues import PUBLISHED
 from tests.node.privacy.sites import Site
 
 CHAIN, OWN = bytes(32), bytes([1]) * 32

@@ -11,12 +11,12 @@ from bflnode.fl.analyses.staged.members import Stage
 from bflnode.fl.analyses.staged.state import TaskState
 from bflnode.fl.engines import engine_for
 from bflnode.fl.sums.engine import UnsupportedTaskError
+from bflnode.node.owner.approvals import Choices, prepare_approval
+from bflnode.node.owner.enrolment import Consent, candidates
+from bflnode.node.owner.query import task_query
+from bflnode.node.owner.task_review import approve_reviewed, review_task
 from bflnode.node.privacy.disclosure.risks import RISKS, RiskError
-from bflnode.node.privacy.owner.enrolment import Consent, candidates
-from bflnode.node.privacy.owner.query import task_query
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.stewardship.approvals import Choices, prepare_approval
-from bflnode.node.stewardship.task_review import approve_reviewed, review_task
 
 from .consortium import Consortium, colon_rows
 from .test_differencing import DEATH, DICTIONARY, DONE, EVERYONE, EXPOSED, OBJECTED, OLDER, TRICK, mean_in

@@ -31,14 +31,14 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.fl.tensors.weights import parse, serialize
-from bflnode.node.data.datasets import summary
+from bflnode.node.ingest.summary import summary
+from bflnode.node.owner.importing import store_dataset
 from bflnode.node.privacy.context import GateContext, TaskView
+from bflnode.node.privacy.ledger import RELEASES, Event
 from bflnode.node.privacy.output_classes import OUTPUT_CLASSES, OutputClass
-from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import RELEASES, Event
+from bflnode.node.workers.jobs import Noise, ScoreJob, TrainJob
 from bflnode.node.workers.learners import learner_for, run_score
-from bflnode.node.workers.worker_protocol import Noise, ScoreJob, TrainJob
 from tests.consensus.economy.contract_harness import ORDER, TERMS
 
 from .consortium import Site

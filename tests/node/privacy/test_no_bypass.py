@@ -14,8 +14,8 @@ from bflnode.consensus.chain.terms import task_files
 from bflnode.consensus.chain.transaction import Kind
 from bflnode.node.duties import runner as participant
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.ledger import Event, PrivacyLedger
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Event, PrivacyLedger
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, settled_rounds, small_network, until_done
 

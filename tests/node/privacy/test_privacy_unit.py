@@ -4,8 +4,8 @@ import pytest
 
 from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.node.data.datasets import summary
-from bflnode.node.privacy.datasets._lost_exports import lost_exports
+from bflnode.node.ingest.summary import summary
+from bflnode.node.privacy.datasets.lost_exports import lost_exports
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.testnets.site_data import read_sites, with_outcome
 

@@ -9,10 +9,10 @@ from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import terms_faults, unsupported_term
 from bflnode.fl.dp.accounting import DELTA, cost_at
+from bflnode.node.owner.audit_report import signed_report
+from bflnode.node.owner.overview import budget_json
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
-from bflnode.node.privacy.owner.overview import budget_json
-from bflnode.node.privacy.owner.report import signed_report
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.privacy.ledger import Event
 from tests.consensus.economy.contract_harness import ORDER, TERMS
 from tests.simulation.masking_world import ROWS, World
 

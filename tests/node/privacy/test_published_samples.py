@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.rounds.duties import UnsealData
-from bflnode.node.duties.requester import SealKeys
-from bflnode.node.operations import publishing
+from bflnode.node.actions.publishing import publish
+from bflnode.node.duties.seal_keys import SealKeys
 from tests.e2e.withdrawal.search import search
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import by_command, running
@@ -26,7 +26,7 @@ VALUED = f'epsilon = 0\nsolver = "gradient"\npay = "shapley"\nvalidation = "visi
 
 @pytest.fixture
 def home(tmp_path, monkeypatch):
-    monkeypatch.setattr(publishing, "ACCEPTANCE_WAIT_S", 0)
+    monkeypatch.setattr(publish, "ACCEPTANCE_WAIT_S", 0)
     monkeypatch.chdir(tmp_path)
     (home,) = founded(tmp_path, init=("--unit", "patient"), count=55)
     monkeypatch.setenv("BFLNODE_HOME", str(home.root))

@@ -5,10 +5,10 @@ import json
 import pytest
 
 from bflnode.consensus.state.tables import ABSTENTIONS
-from bflnode.node.commands.datasets import approval
+from bflnode.node.cli.datasets import approval
+from bflnode.node.privacy.ledger import approved_tasks
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import LOCAL_REASON, PublicMethods
-from bflnode.node.state.privacy_ledger import approved_tasks
 from tests.node.command_line import complaint, read
 from tests.node.nodes import by_command, running
 

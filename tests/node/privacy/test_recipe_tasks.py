@@ -13,17 +13,17 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.installation import SECRET_SEEDS
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.config.home import Home
-from bflnode.node.data.datasets import recipe_input
-from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.diagnosis.debug_dump import write_dump
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.ingest.summary import recipe_input
+from bflnode.node.journal import Journal
+from bflnode.node.owner.approvals import Choices, prepare_approval
+from bflnode.node.owner.overview import pending_tasks
+from bflnode.node.owner.privacy_faults import findings
+from bflnode.node.owner.task_review import review_task
 from bflnode.node.privacy.accounting.history import IMPORT_NOTE
-from bflnode.node.privacy.owner.findings import findings
-from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.journal import Journal
-from bflnode.node.stewardship.approvals import Choices, prepare_approval
-from bflnode.node.stewardship.task_review import review_task
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.storage.blob_store import BlobStore
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec

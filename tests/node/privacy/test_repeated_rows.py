@@ -10,8 +10,8 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
+from bflnode.node.models.repeated_rows import has_repeated_rows
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.outputs.repeated_rows import has_repeated_rows
 from tests.node.command_line import read, run
 from tests.node.duties.test_final_scoring import scored
 from tests.node.networks import eventually

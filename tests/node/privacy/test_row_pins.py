@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from bflnode.fl.tables.schemas.columns import NumberColumn
-from bflnode.node.privacy.owner.enrolment import Consent
+from bflnode.node.owner.enrolment import Consent
 from bflnode.node.privacy.policy import PolicyError
 
 from .consortium import Consortium, colon_rows

@@ -15,8 +15,8 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, recipe_learner, stop_processes
 from bflnode.fl.recipes.sandbox import apparmor_command
 from bflnode.node.config.settings import change_settings
-from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.diagnosis.data_faults import data_faults, recipe_access
+from bflnode.node.ingest.recipes import RecipeStore
 from tests.contrib.test_recipe_sandbox import skip_without_bubblewrap
 from tests.fl.recipes import test_flower, test_nvflare
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec

@@ -5,16 +5,16 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.chain.sum_terms import Method
+from bflnode.node.owner.audit_report import signed_report
+from bflnode.node.owner.descriptions import action_text, loss_text
+from bflnode.node.owner.enrolment import Consent, approve
+from bflnode.node.owner.importing import exact_sums_warnings, store_dataset
+from bflnode.node.owner.overview import budget_json
 from bflnode.node.privacy.context import NO_TASK, GateContext
 from bflnode.node.privacy.datasets.returned_member import former_use
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.disclosure.exact import noiseless_tasks
-from bflnode.node.privacy.owner.enrolment import Consent, approve
-from bflnode.node.privacy.owner.importing import exact_sums_warnings, store_dataset
-from bflnode.node.privacy.owner.overview import budget_json
-from bflnode.node.privacy.owner.report import signed_report
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry
-from bflnode.node.stewardship.descriptions import action_text, loss_text
+from bflnode.node.privacy.ledger import Event, LedgerEntry
 from tests.simulation.masking_world import ROWS
 
 from .sites import Site

@@ -1,6 +1,6 @@
 """Consent given while joining never weakens what the owner has set."""
 
-from bflnode.node.privacy.owner.setup import consent_to_sums
+from bflnode.node.owner.setup import consent_to_sums
 from bflnode.node.privacy.policy import load_policies
 from tests.node.nodes import small_network
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from bflnode.node.privacy.owner.enrolment import Consent, approve
+from bflnode.node.owner.enrolment import Consent, approve
 from bflnode.node.privacy.policy import PolicyError
 
 from .consortium import Consortium, colon_rows

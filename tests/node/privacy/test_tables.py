@@ -12,8 +12,8 @@ from bflnode.fl.tables.schemas.columns import TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.fl.tables.views.roles import Roles, with_roles
+from bflnode.node.owner.enrolment import candidates, usable_datasets
 from bflnode.node.privacy.datasets import views
-from bflnode.node.privacy.owner.enrolment import candidates, usable_datasets
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.publish import build_draft

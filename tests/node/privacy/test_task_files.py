@@ -15,10 +15,10 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.model_file import read_model, read_tensors
 from bflnode.node.config.home import Home
-from bflnode.node.data.model_files import content_id, with_description
-from bflnode.node.data.model_identity import origin_text
+from bflnode.node.models.model_files import content_id, with_description
+from bflnode.node.models.model_identity import origin_text
 from bflnode.node.privacy.datasets.rebuilt_home import record_origin
-from bflnode.node.state.privacy_ledger import Event, PrivacyLedger
+from bflnode.node.privacy.ledger import Event, PrivacyLedger
 from tests.fl.recipes.tiny import tiny_recipe
 from tests.node.command_line import complaint, read, run
 from tests.node.duties.test_final_scoring import scored

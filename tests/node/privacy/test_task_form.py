@@ -15,11 +15,11 @@ from bflnode.fl.data.splitting import all_records
 from bflnode.fl.images.folder import load_images
 from bflnode.fl.tensors.weights import DType, TensorSpec
 from bflnode.node.config.home import Home
+from bflnode.node.owner.binding import choose_dataset
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner._binding import choose_dataset
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.privacy.ledger import Event
 from bflnode.node.tasks.task_file import STANDARD_TASK
 from bflnode.node.testnets.folder import free_ports
 from bflnode.storage.blob_store import BlobStore

@@ -9,9 +9,9 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import make_home
+from bflnode.node.owner.importing import store_dataset
 from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.owner.importing import store_dataset
 from tests.fl.tables.tables import csv_of
 
 

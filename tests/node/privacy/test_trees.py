@@ -15,12 +15,12 @@ from bflnode.fl.engines import engine_for
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.tables.views.roles import Roles, with_roles
+from bflnode.node.owner.enrolment import Consent, approve, candidates, register
+from bflnode.node.owner.importing import store_dataset
+from bflnode.node.owner.query import task_query
 from bflnode.node.privacy.context import GateContext
-from bflnode.node.privacy.owner.enrolment import Consent, approve, candidates, register
-from bflnode.node.privacy.owner.importing import store_dataset
-from bflnode.node.privacy.owner.query import task_query
+from bflnode.node.privacy.ledger import Approval, Event
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Approval, Event
 from bflnode.node.workers.sum_jobs import sum_task
 
 from .consortium import Consortium, colon_rows

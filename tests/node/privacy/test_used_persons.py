@@ -5,12 +5,12 @@ import json
 import pytest
 
 from bflnode.fl.data.samples import load_shard
+from bflnode.node.owner.binding import choose_dataset
+from bflnode.node.owner.enrolment import approve
+from bflnode.node.owner.privacy_faults import findings
 from bflnode.node.privacy.budget_text import budget_text
-from bflnode.node.privacy.datasets._lost_exports import LostExport, lost_exports, lost_text
-from bflnode.node.privacy.datasets._used_persons import UsedPersons
-from bflnode.node.privacy.owner._binding import choose_dataset
-from bflnode.node.privacy.owner.enrolment import approve
-from bflnode.node.privacy.owner.findings import findings
+from bflnode.node.privacy.datasets.lost_exports import LostExport, lost_exports, lost_text
+from bflnode.node.privacy.datasets.used_persons import UsedPersons
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.storage.durable import write_durably
 from tests.node.command_line import run
@@ -458,7 +458,7 @@ def test_a_crash_after_writing_fingerprints_loses_no_earlier_use(site, monkeypat
 
     site.add("shard", 2, first=2)
     with monkeypatch.context() as patch:
-        patch.setattr("bflnode.node.privacy.datasets._used_persons.write_durably", crashing)
+        patch.setattr("bflnode.node.privacy.datasets.used_persons.write_durably", crashing)
         with pytest.raises(KeyboardInterrupt):
             site.learn("shard")
     assert lost(site) == []

@@ -19,17 +19,17 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import all_records
 from bflnode.node.config.home import Home
-from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.owner.enrolment import Consent, approve, register
 from bflnode.node.privacy import output_classes
 from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import withdraw
 from bflnode.node.privacy.disclosure.consent import needed_consents
 from bflnode.node.privacy.disclosure.risks import RISKS
+from bflnode.node.privacy.ledger import RELEASES, Approval, Event
 from bflnode.node.privacy.output_classes import OUTPUT_CLASSES
-from bflnode.node.privacy.owner.enrolment import Consent, approve, register
 from bflnode.node.privacy.policy import Policy, PolicyError
-from bflnode.node.state.privacy_ledger import RELEASES, Approval, Event
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
 
 from .consortium import Consortium, colon_rows

@@ -23,8 +23,14 @@ from bflnode.fl.sums.site_vector import serialize_statistic
 from bflnode.fl.tables.checks.mapped_cells import without_counts
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.commands.datasets import data_withdraw
+from bflnode.node.cli.datasets import data_withdraw
 from bflnode.node.config.home import Home, HomeError, write_seed
+from bflnode.node.models.pending_personalisation import PendingPersonalisation, discard_pending, store_pending
+from bflnode.node.models.personal_models import keep_personal_model
+from bflnode.node.owner import importing
+from bflnode.node.owner.enrolment import Consent, approve
+from bflnode.node.owner.importing import store_dataset
+from bflnode.node.owner.setup import genesis_context
 from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
@@ -32,15 +38,9 @@ from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import withdraw
-from bflnode.node.privacy.outputs.pending_personalisation import PendingPersonalisation, discard_pending, store_pending
-from bflnode.node.privacy.outputs.personal_models import keep_personal_model
-from bflnode.node.privacy.owner import importing
-from bflnode.node.privacy.owner.enrolment import Consent, approve
-from bflnode.node.privacy.owner.importing import store_dataset
-from bflnode.node.privacy.owner.setup import genesis_context
+from bflnode.node.privacy.ledger import Event
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.privacy_ledger import Event
-from bflnode.node.workers.worker_protocol import PersonalFiles
+from bflnode.node.workers.jobs import PersonalFiles
 from bflnode.storage import durable
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import complaint, read, run

@@ -6,8 +6,8 @@ from typing import Any, get_type_hints
 
 import pytest
 
+from bflnode.node.queries.chain_queries import ChainQueries
 from bflnode.node.queries.dispatch import INSPECTIONS
-from bflnode.node.queries.inspector import ChainQueries
 from tests.answer_types import faults
 
 

@@ -18,11 +18,11 @@ from bflnode.consensus.state.tables import SETTLED, all_tasks, settled_key
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.audit.payouts import audit_payouts
 from bflnode.node.audit.verify import verify_chain
+from bflnode.node.journal import Journal
+from bflnode.node.models.pruning import Pruner
 from bflnode.node.privacy.context import ContextReader
+from bflnode.node.queries.chain_queries import ChainQueries, Sources
 from bflnode.node.queries.dispatch import INSPECTIONS
-from bflnode.node.queries.inspector import ChainQueries, Sources
-from bflnode.node.state.journal import Journal
-from bflnode.node.state.pruning import Pruner
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.snapshot_store import SnapshotStore

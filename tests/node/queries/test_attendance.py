@@ -9,8 +9,8 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.state.tables import ABSTENTIONS, PARTICIPANTS, Abstention, participant_key
 from bflnode.consensus.state.tree import StateView
 from bflnode.node.api.attendance_types import absence_groups
-from bflnode.node.commands.console._waiting_text import awaited_text, missing_text
-from bflnode.node.commands.console.members import Labels
+from bflnode.node.cli.console.members import Labels
+from bflnode.node.cli.console.waiting_text import awaited_text, missing_text
 from bflnode.node.config.account_names import add_names
 from bflnode.node.queries.analyses import with_site_names
 from bflnode.node.queries.tasks import Roster

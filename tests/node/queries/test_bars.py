@@ -10,11 +10,11 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.api.attendance_types import BARRED, absence_groups
-from bflnode.node.runtime.round_log import RoundLog
-from bflnode.node.state import _task_reputation
-from bflnode.node.state._task_reputation import task_bars
-from bflnode.node.state.journal import Journal
-from bflnode.node.state.participation import registration_refusal, task_notes
+from bflnode.node.chain import task_reputation
+from bflnode.node.chain.participation import registration_refusal, task_notes
+from bflnode.node.chain.task_reputation import task_bars
+from bflnode.node.journal import Journal
+from bflnode.node.runtime.health.round_log import RoundLog
 from tests.consensus.economy.contract_harness import VALUED_TERMS, accept, network, publish
 from tests.node.command_line import read, run
 from tests.node.pages.test_site import visitor
@@ -86,12 +86,12 @@ def test_only_the_third_task_had_a_bar_and_none_is_claimed_without_the_replay(re
     harness = recovered[0]
     assert [task.id for task in all_tasks(harness.tree) if task_bars(harness.tree, task)] == [harness.task.id]
     assert task_bars(harness.tree, replace(harness.task, terms=None)) == []
-    monkeypatch.setattr(_task_reputation, "MAX_REPLAYED_TASKS", 2)
+    monkeypatch.setattr(task_reputation, "MAX_REPLAYED_TASKS", 2)
     assert task_bars(harness.tree, harness.task) == []
 
 
 def test_the_barred_node_s_log_and_status_say_why(tmp_path, caplog):
-    caplog.set_level("INFO", "bflnode.node.runtime.round_log")
+    caplog.set_level("INFO", "bflnode.node.runtime.health.round_log")
     harness = with_open_third_task()
     account = harness.account(SILENT)
     log = RoundLog(account, Journal(tmp_path / "journal"), dict, 0)

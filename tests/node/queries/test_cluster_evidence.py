@@ -15,11 +15,11 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds.clustering.cluster_count import cluster_history
 from bflnode.consensus.rounds.clustering.spectral import matrix_from_triangle, triangle_from_matrix
 from bflnode.fl.aggregate.paa_prototypes import choose_probe, serialize_samples
-from bflnode.node.api._cluster_evidence import Matrix, matrices, separation
-from bflnode.node.commands.console.members import Labels
-from bflnode.node.commands.ledger._cluster_text import matrix_lines
-from bflnode.node.queries import _cluster_evidence
-from bflnode.node.queries._cluster_evidence import cluster_evidence, mean_similarities
+from bflnode.node.cli.chain.cluster_text import matrix_lines
+from bflnode.node.cli.console.members import Labels
+from bflnode.node.queries import cluster_evidence as _cluster_evidence
+from bflnode.node.queries.cluster_evidence import cluster_evidence, mean_similarities
+from bflnode.node.reports.cluster_text import Matrix, matrices, separation
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.harness import opened, similarity
 from tests.consensus.rounds.test_group_bases import Sites

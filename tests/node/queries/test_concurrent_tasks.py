@@ -2,8 +2,8 @@
 
 import pytest
 
-from bflnode.node.commands.console.status_text import _idle_text
-from bflnode.node.state.journal import Journal
+from bflnode.node.cli.console.status_text import _idle_text
+from bflnode.node.journal import Journal
 from tests.consensus.economy.test_concurrent_rounds import FIRST, SECOND, running
 from tests.consensus.harness import opened
 from tests.node.command_line import read, run

@@ -14,10 +14,10 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.ledger import next_deadline_ms
 from bflnode.consensus.state.tables import current_round
 from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, Stage
-from bflnode.node.queries.inspector import ChainQueries, Sources
+from bflnode.node.journal import Journal
+from bflnode.node.queries.chain_queries import ChainQueries, Sources
 from bflnode.node.queries.rewards import rewards_json
 from bflnode.node.queries.tasks import task_line
-from bflnode.node.state.journal import Journal
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.economy.contract_harness import ORDER, TERMS, VALUED_TERMS, ordered

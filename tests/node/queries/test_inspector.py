@@ -13,9 +13,9 @@ from bflnode.consensus.codec.types import TOKEN, AccountId
 from bflnode.consensus.economy.cluster_pay import bfln_payout
 from bflnode.consensus.state.tables import SETTLED
 from bflnode.node.api.errors import InspectionError
-from bflnode.node.queries.inspector import ChainQueries, Sources
+from bflnode.node.journal import Journal
+from bflnode.node.queries.chain_queries import ChainQueries, Sources
 from bflnode.node.queries.rounds import why_void
-from bflnode.node.state.journal import Journal
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.harness import Harness

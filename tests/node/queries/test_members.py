@@ -6,17 +6,17 @@ from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.chain.transaction import Action, ActionKind
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.api.wait_types import wait_texts
-from bflnode.node.clock import now_ms
+from bflnode.node.chain.decision_file import DecisionFile
 from bflnode.node.config.home import Home
 from bflnode.node.duties.waiting import RoundWait, UpdateTransfer
+from bflnode.node.membership.decisions.pending import store_decision
 from bflnode.node.queries import peers
 from bflnode.node.queries.reader import connect
 from bflnode.node.queries.rounds import wait_json
 from bflnode.node.queries.tasks import Roster
 from bflnode.node.rpc.public import _ChainInspector
-from bflnode.node.runtime.last_seen import Sighting, store_sightings
-from bflnode.node.state.decision_file import DecisionFile
-from bflnode.node.stewardship.pending_decisions import store_decision
+from bflnode.node.runtime.health.last_seen import Sighting, store_sightings
+from bflnode.node.support.clock import now_ms
 from tests.consensus.deciding import RETIRE, decision, grant, member, new_actor
 from tests.consensus.economy.contract_harness import accept, network, ordered, publish
 

@@ -28,11 +28,11 @@ from bflnode.consensus.lightclient.verifier import ANY_AGE_MS, Clock, Trust
 from bflnode.consensus.state.tables import current_validators
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.config.home import Home
-from bflnode.node.queries.inspector import ChainQueries, Sources
+from bflnode.node.journal import Journal
+from bflnode.node.queries.chain_queries import ChainQueries, Sources
 from bflnode.node.queries.proofs import proof
 from bflnode.node.rpc import server as rpc
 from bflnode.node.rpc.methods import RpcMethods
-from bflnode.node.state.journal import Journal
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError
@@ -65,7 +65,7 @@ QUICK = {"heartbeat_ms": 100}
 
 OFFLINE = """
 import sys
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 try:
     bflnode.main(sys.argv[1:], prog_name="bflnode")
 finally:

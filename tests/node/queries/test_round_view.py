@@ -14,16 +14,16 @@ from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.clustering.spectral import triangle_from_matrix
 from bflnode.consensus.state.tables import SETTLED, settled_key
 from bflnode.node.api.round_view import RoundView
-from bflnode.node.commands.console.members import Labels
-from bflnode.node.commands.ledger.round_text import render_round
+from bflnode.node.chain.participation import task_notes
+from bflnode.node.cli.chain.round_text import render_round
+from bflnode.node.cli.console.members import Labels
 from bflnode.node.config.account_names import add_names
-from bflnode.node.queries.inspector import ChainQueries, Sources
+from bflnode.node.journal import Journal
+from bflnode.node.queries.chain_queries import ChainQueries, Sources
 from bflnode.node.queries.rounds import round_view
 from bflnode.node.queries.task_remarks import lone_cluster_sentence, lone_positions
 from bflnode.node.queries.tasks import status_reason
-from bflnode.node.runtime.round_log import RoundLog
-from bflnode.node.state.journal import Journal
-from bflnode.node.state.participation import task_notes
+from bflnode.node.runtime.health.round_log import RoundLog
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from tests.answer_types import faults
@@ -380,7 +380,7 @@ def test_an_absent_client_reads_whether_it_had_left_or_not_yet_joined(tmp_path):
 
 
 def test_a_restarted_task_is_told_from_its_earlier_run(tmp_path, caplog):
-    caplog.set_level("INFO", "bflnode.node.runtime.round_log")
+    caplog.set_level("INFO", "bflnode.node.runtime.health.round_log")
     harness = opened(**REPEATING | {"rounds": 3}, admission_pool=9_000)
     log = RoundLog(harness.account(0), Journal(tmp_path / "journal"), dict, 0)
     for _ in range(3):

@@ -5,7 +5,7 @@ import pytest
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.node.api.errors import InspectionError
-from bflnode.node.commands.console.task_report import render_task
+from bflnode.node.cli.console.task_report import render_task
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.sum_tasks import SPOILT
 from tests.consensus.economy.contract_harness import REQUESTER

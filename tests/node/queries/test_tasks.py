@@ -11,8 +11,8 @@ from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds.publication import DOUBLES_EVERY, PUBLISHING_PRICE
 from bflnode.node.api.errors import InspectionError
-from bflnode.node.queries.inspector import ChainQueries, Sources
-from bflnode.node.state.journal import Journal
+from bflnode.node.journal import Journal
+from bflnode.node.queries.chain_queries import ChainQueries, Sources
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, accept, network, ordered, publish

@@ -1,6 +1,6 @@
 """Between training and release, a journal entry has no model id. Released programs expect one."""
 
-from bflnode.node.state.journal import Journal
+from bflnode.node.journal import Journal
 from tests.consensus.harness import opened
 from tests.node.command_line import read
 from tests.node.stored_homes import home_of

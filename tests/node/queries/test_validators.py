@@ -10,10 +10,10 @@ from click.testing import CliRunner, Result
 from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.chain.transaction import Fault
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.cli import bflnode
-from bflnode.node.queries.inspector import ChainQueries, Sources
+from bflnode.node.cli.root import bflnode
+from bflnode.node.journal import Journal
+from bflnode.node.queries.chain_queries import ChainQueries, Sources
 from bflnode.node.queries.validators import AWAY_MS, validators_away
-from bflnode.node.state.journal import Journal
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.harness import Harness, at_phase

@@ -15,7 +15,7 @@ from bflnode.fl.sums.gam.first_step import _shares
 from bflnode.fl.tables.gam_columns import gam_columns
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tensors.weights import parse
-from bflnode.node.reports._gam_figures import Figures
+from bflnode.node.reports.gam_figures import Figures
 from tests.fl.models.gam_models import COLUMNS, MARKUP, inputs_of, network_of, random_model, schema_of
 
 SVG = "{http://www.w3.org/2000/svg}"

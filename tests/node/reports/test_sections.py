@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from bflnode.fl.analyses.notes import NOTE_KINDS
-from bflnode.node.commands.console.analysis_text import show_analysis
-from bflnode.node.pages.site import Pages
+from bflnode.node.cli.console.analysis_text import show_analysis
+from bflnode.node.dashboard.public_pages import Pages
 from bflnode.node.reports.analysis_files import result_files
 from bflnode.node.reports.cautions import notes_of
 from bflnode.node.reports.sections import report_sections

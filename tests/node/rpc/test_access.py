@@ -15,16 +15,16 @@ from prometheus_client.parser import text_string_to_metric_families
 from bflnode.node.api.client import RpcClient, fetch_model
 from bflnode.node.api.errors import FORBIDDEN, ForbiddenError, RpcError, UnreachableError
 from bflnode.node.api.token import TOKEN_VARIABLE, read_token, token_for_url
-from bflnode.node.commands.operations import page
+from bflnode.node.cli.admin import page
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
+from bflnode.node.dashboard.login_links import create_code, reset_codes
 from bflnode.node.queries import reader
 from bflnode.node.queries.dispatch import INSPECTIONS
 from bflnode.node.rpc.access import token_of
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import PUBLIC_METHODS, PUBLIC_PAGES
 from bflnode.node.rpc.server import make_application
-from bflnode.node.stewardship.login_links import create_code, reset_codes
 from bflnode.storage.home_lock import HomeLock
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import by_program, opened

@@ -5,8 +5,8 @@ import trio
 
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.node.api.client import RpcClient
-from bflnode.node.commands.console.options import CommandError
-from bflnode.node.commands.console.sending import wait_for_block
+from bflnode.node.cli.console.options import CommandError
+from bflnode.node.cli.console.sending import wait_for_block
 from bflnode.node.p2p.messages import FinalBlock
 from bflnode.node.queries.reader import LiveReader
 from bflnode.node.rpc.server import NOT_FOUND, REFUSED

@@ -11,16 +11,16 @@ import trio
 
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Dashboard, change_settings
-from bflnode.node.pages.forms import FORM_LIFETIME_S, FormError, Forms, User
+from bflnode.node.dashboard.forms import FORM_LIFETIME_S, FormError, Forms, User
+from bflnode.node.dashboard.login_links import create_code, reset_codes
+from bflnode.node.owner.audit_report import is_genuine
+from bflnode.node.privacy.actors import system_user
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
-from bflnode.node.privacy.owner.report import is_genuine
 from bflnode.node.queries import decisions
+from bflnode.node.queries.awaiting_owner import waiting
 from bflnode.node.rpc.logins import Logins
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import make_application
-from bflnode.node.state.actors import system_user
-from bflnode.node.stewardship.login_links import create_code, reset_codes
-from bflnode.node.stewardship.waiting import waiting
 from tests.node.nodes import by_command, running, until_done
 from tests.node.privacy.sites import SCHEMA, founded
 

@@ -7,25 +7,25 @@ import pytest
 import trio
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node import wait_notices
+from bflnode.node.actions.waiting import LARGE_MODEL_BYTES, PhaseLines
 from bflnode.node.api.wait_types import job_text
-from bflnode.node.commands.operations.progress import PlainView
-from bflnode.node.commands.training import _task_wait
-from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, PhaseLines
+from bflnode.node.cli.testnets.progress import PlainView
+from bflnode.node.cli.training import task_wait
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import PublicMethods
 from bflnode.node.studies.delivery import Delivery
 from bflnode.node.studies.training import TrainingTask
-from bflnode.node.wait_notices import long_step
-from bflnode.node.workers import trainer
-from bflnode.node.workers.worker_protocol import SiteScoreJob, TrainJob
+from bflnode.node.support import wait_notices
+from bflnode.node.support.wait_notices import long_step
+from bflnode.node.workers import handle
+from bflnode.node.workers.jobs import SiteScoreJob, TrainJob
 from bflnode.studies import connect
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, going, learning_round, opened, running, small_network
 from tests.reliability.alerts import get
 from tests.waiting import DEADLINE_S
 
-wait_for_end = _task_wait.wait_for_end
+wait_for_end = task_wait.wait_for_end
 
 GAMMA = "03" * 32
 VERIFYING = {"task": "a", "round": 1, "phase": "verifying", "sites": 0, "jobs": [], "size_bytes": 0, "sent_bytes": 0}
@@ -92,7 +92,7 @@ def test_a_blocking_step_is_reported_only_if_it_is_long(monkeypatch):
         pass
     assert said == []
 
-    monkeypatch.setattr("bflnode.node.wait_notices.NOTICE_S", 0.01)
+    monkeypatch.setattr("bflnode.node.support.wait_notices.NOTICE_S", 0.01)
     with long_step(lambda line: (said.append(line), heard.set()), "counting"):
         assert heard.wait(DEADLINE_S)
     assert said[0].startswith("counting; ")
@@ -140,7 +140,7 @@ def test_a_job_is_described_in_words(job, note, text):
 
 def hold_jobs(monkeypatch, held, kind, node):
     """Keep one node's jobs of a kind at step 12 of 80 until `held` is set."""
-    converse = trainer.WorkerHandle._converse
+    converse = handle.WorkerHandle._converse
 
     async def slow(self, worker, job, on_progress):
         if isinstance(job, kind) and self._log_path.is_relative_to(node.home.root):
@@ -148,7 +148,7 @@ def hold_jobs(monkeypatch, held, kind, node):
             await held.wait()
         return await converse(self, worker, job, on_progress)
 
-    monkeypatch.setattr(trainer.WorkerHandle, "_converse", slow)
+    monkeypatch.setattr(handle.WorkerHandle, "_converse", slow)
 
 
 class SeenError(Exception):
@@ -197,9 +197,9 @@ async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_
             assert (task["progress"]["jobs"], status["trainer"]["fraction"], status["trainer"]["note"]) == ([], 0, "")
 
             seen = []
-            monkeypatch.setattr(_task_wait, "notify", stop_at_steps)
+            monkeypatch.setattr(task_wait, "notify", stop_at_steps)
             monkeypatch.setattr(
-                _task_wait, "wait_for_end", lambda *at: seen.extend(first_step_lines(*at[:2], here.home))
+                task_wait, "wait_for_end", lambda *at: seen.extend(first_step_lines(*at[:2], here.home))
             )
             await by_command(here, "task", "result", "0", "--wait")
             headings = ("learning round 1 of 1", "digits: round 1")
@@ -211,7 +211,7 @@ async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_
             trained.set()
             await eventually(lambda: here.final_scorer.scoring)
             assert (await methods.task())["progress"]["phase"] == "final scoring"
-            monkeypatch.setattr(_task_wait, "wait_for_end", lambda *at: seen.append(notebook_line(at[1], here.home)))
+            monkeypatch.setattr(task_wait, "wait_for_end", lambda *at: seen.append(notebook_line(at[1], here.home)))
             await by_command(here, "task", "result", "0", "--wait", "-o", tmp_path / "model")
             assert seen[-1] == "digits: final scoring"
             assert "progress" not in await PublicMethods(methods.node, "").call("task", {})

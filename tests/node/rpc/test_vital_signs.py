@@ -6,7 +6,7 @@ from prometheus_client.metrics_core import Metric
 
 from bflnode.node.config.home import Home
 from bflnode.node.rpc.vital_signs import basic_signs, recent_rounds, vital_signs
-from bflnode.node.runtime.disk_use import disk_use
+from bflnode.node.runtime.health.disk_use import disk_use
 from tests.consensus.harness import Harness
 from tests.node.nodes import opened
 from tests.node.stored_homes import ABSENT, HONEST, UNAVAILABLE, faulty_round, home_of

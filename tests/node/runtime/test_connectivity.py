@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.quorum import ValidatorSet
-from bflnode.node.runtime.connectivity import OutageRisk, Report, outage_risk, topology_of
+from bflnode.node.runtime.health.connectivity import OutageRisk, Report, outage_risk, topology_of
 
 NODES = A, B, C, D, E, F = [bytes([index]) * 32 for index in range(6)]
 FOUR = ValidatorSet(tuple(Validator(account, 10) for account in (A, B, C, D)))

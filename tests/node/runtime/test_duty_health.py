@@ -15,15 +15,15 @@ from bflnode.consensus.state.tree import StateView
 from bflnode.consensus.validators.staking import genesis_stakes
 from bflnode.node.duties import runner
 from bflnode.node.duties.failures import FailureLog
-from bflnode.node.privacy.outputs.label_warnings import LabelWarning
+from bflnode.node.findings.label_warnings import LabelWarning
+from bflnode.node.journal import Journal
+from bflnode.node.privacy.ledger import Event
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import PublicMethods
-from bflnode.node.runtime.duty_health import account_findings, dataset_label_findings, task_findings
-from bflnode.node.runtime.round_log import ROUND_LOGGER, RoundLog
-from bflnode.node.state.journal import Journal
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.runtime.health.duty_health import account_findings, dataset_label_findings, task_findings
+from bflnode.node.runtime.health.round_log import ROUND_LOGGER, RoundLog
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
-from bflnode.node.workers.worker_protocol import TrainJob
+from bflnode.node.workers.jobs import TrainJob
 from tests.consensus.deciding import decision
 from tests.consensus.economy.contract_harness import REQUESTER, accept, cancel, network, ordered, publish
 from tests.consensus.harness import Harness

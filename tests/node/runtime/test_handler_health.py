@@ -6,7 +6,7 @@ from bflnode.node.p2p.messages import CHUNKS, ChunkRequest
 from bflnode.node.p2p.protection.handler_failures import EXPIRY_S, MIN_FAILURES, FailingHandler, HandlerFailures
 from bflnode.node.p2p.transport.streams import TransportError
 from bflnode.node.rpc.methods import RpcMethods
-from bflnode.node.runtime.health import Cause
+from bflnode.node.runtime.health.findings import Cause
 from tests.node.networks import eventually
 from tests.node.runtime.test_health_monitor import joining, validators
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.node.runtime.health import Cause, Finding, HealthSnapshot, Voter, diagnose, missing_stake
+from bflnode.node.runtime.health.findings import Cause, Finding, HealthSnapshot, Voter, diagnose, missing_stake
 
 HOUR_MS = 3_600_000
 

@@ -17,11 +17,11 @@ from bflnode.consensus.chain.specification import MAX_PHASE_MS
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import client_at
 from bflnode.node.rpc.methods import RpcMethods
-from bflnode.node.runtime import health_monitor as watch
-from bflnode.node.runtime.health import Cause, Finding
-from bflnode.node.runtime.health_monitor import patience_s
+from bflnode.node.runtime.health import monitor as watch
+from bflnode.node.runtime.health.findings import Cause, Finding
+from bflnode.node.runtime.health.monitor import patience_s
 from bflnode.node.runtime.node import Node
-from bflnode.node.sync import synchroniser
+from bflnode.node.sync import block_sync
 from tests.consensus.harness import Harness
 from tests.e2e import network as processes
 from tests.fork_server import fork_node, fork_server
@@ -155,8 +155,8 @@ async def test_a_copied_home_follows_the_chain_beside_its_original_and_says_why_
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Peers take it for its original, whose peer id it has, and push votes and blocks to that one."""
-    monkeypatch.setattr(synchroniser, "QUIET_S", 1.0)
-    monkeypatch.setattr(synchroniser, "ASK_S", 0.2)
+    monkeypatch.setattr(block_sync, "QUIET_S", 1.0)
+    monkeypatch.setattr(block_sync, "ASK_S", 0.2)
     homes = validators(tmp_path)
     async with joining(homes) as nodes:
         await until(nodes[0], lambda: nodes[0].chain.height >= 3)

@@ -8,8 +8,8 @@ import trio
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.account_names import add_names, known_names
+from bflnode.node.membership.member_names import chain_names
 from bflnode.node.queries.references import find_account
-from bflnode.node.runtime.member_names import chain_names
 from tests.consensus.deciding import decision, member, new_actor, replace_key
 from tests.consensus.harness import Harness
 from tests.node.nodes import running

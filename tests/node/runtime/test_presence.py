@@ -7,11 +7,11 @@ import trio
 from starlette.requests import Request
 
 from bflnode.consensus.codec.keys import account_text
+from bflnode.node.dashboard.public_pages import Pages
 from bflnode.node.p2p.network import TransportError
-from bflnode.node.pages.site import Pages
 from bflnode.node.rpc.methods import RpcMethods
-from bflnode.node.runtime import presence
-from bflnode.node.runtime.health import Cause
+from bflnode.node.runtime.health import presence
+from bflnode.node.runtime.health.findings import Cause
 from tests.node.command_line import run
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, going, opened, until

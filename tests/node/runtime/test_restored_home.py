@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.chain.block import VoteKind, sign_vote
+from bflnode.node.chain.recovery import LostHistory
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
-from bflnode.node.founding.initialisation import NewHome, initialise
-from bflnode.node.state.recovery import LostHistory
+from bflnode.node.membership.founding.initialisation import NewHome, initialise
 from bflnode.storage.signer_wal import SignerWal
 from tests.consensus.harness import Harness
 from tests.node.nodes import going, opened, running, until

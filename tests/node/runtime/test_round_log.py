@@ -7,9 +7,9 @@ import pytest
 
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.runtime import round_log
-from bflnode.node.runtime.round_log import ROUND_LOGGER, RoundLog
-from bflnode.node.state.journal import Journal
+from bflnode.node.journal import Journal
+from bflnode.node.runtime.health import round_log
+from bflnode.node.runtime.health.round_log import ROUND_LOGGER, RoundLog
 from tests.consensus.economy import contract_harness
 from tests.consensus.economy.contract_harness import REQUESTER, VALUED_TERMS, accept, network, ordered, publish
 from tests.node.command_line import run

@@ -10,10 +10,10 @@ import trio
 
 from bflnode.node.diagnosis.doctor import inspect_node
 from bflnode.node.diagnosis.stored_copies import stored_copy_checks
+from bflnode.node.models.kept_files import KeptFile, KeptFiles
 from bflnode.node.runtime import scrubbing
-from bflnode.node.runtime.health import Cause
+from bflnode.node.runtime.health.findings import Cause
 from bflnode.node.runtime.scrubbing import Scrubber
-from bflnode.node.state.kept_files import KeptFile, KeptFiles
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import write_durably
 from tests.node.command_line import complaint, run

@@ -17,9 +17,9 @@ from bflnode.consensus.codec.types import AccountId, BlockId
 from bflnode.consensus.ledger import assert_supply
 from bflnode.consensus.state.tables import ACCOUNTS, current_validators, stake_of
 from bflnode.consensus.validators.staking import ValidatorStatus, validator_status
+from bflnode.node.bft import unjailing
 from bflnode.node.p2p.messages import VOTES
-from bflnode.node.queries.inspector import ChainQueries, Sources
-from bflnode.node.runtime import unjailing
+from bflnode.node.queries.chain_queries import ChainQueries, Sources
 from bflnode.node.runtime.node import Node
 from bflnode.node.testnets import homes as testnet_homes
 from bflnode.node.testnets.homes import STAKE, add_node

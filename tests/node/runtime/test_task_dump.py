@@ -2,7 +2,7 @@ import json
 
 import trio
 
-from bflnode.node.runtime.task_dump import MAX_TASKS, task_dump, task_dump_text
+from bflnode.node.runtime.health.task_dump import MAX_TASKS, task_dump, task_dump_text
 
 
 async def sleeper(started: trio.Event) -> None:

@@ -10,8 +10,8 @@ from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.node.config.home import Home
 from bflnode.node.keys.remote_signer import RemoteKey
-from bflnode.node.signing.moving import move_key
-from bflnode.node.signing.service import run_signer, socket_path
+from bflnode.node.signer.moving import move_key
+from bflnode.node.signer.service import run_signer, socket_path
 from tests.node.stored_homes import home_with
 from tests.waiting import DEADLINE_S
 

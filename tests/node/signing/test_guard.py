@@ -25,8 +25,8 @@ from bflnode.consensus.governance.upgrade import upgrade_payload
 from bflnode.node.keys.signer_messages import VERSION, Answer, Outcome, Question, Request
 from bflnode.node.p2p.messages import hello_payload
 from bflnode.node.p2p.transport.network_key import sealed_network_key
-from bflnode.node.signing.guard import COMPACT_EVERY, PURPOSES, SigningPolicy
-from bflnode.node.signing.permissions import Act
+from bflnode.node.signer.permissions import Act
+from bflnode.node.signer.policy import COMPACT_EVERY, PURPOSES, SigningPolicy
 from bflnode.storage.signer_wal import SignerWal
 from tests.compat.formats import describe_formats
 

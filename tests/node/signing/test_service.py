@@ -10,15 +10,15 @@ import trio
 
 from bflnode.consensus.chain.block import NIL, VoteKind, vote_payload
 from bflnode.consensus.codec.types import ChainId
-from bflnode.node.commands.operations.signer import ACTS
+from bflnode.node.cli.admin.signer import ACTS
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.keys import remote_signer as remote_key
 from bflnode.node.keys.async_signing import KeyWatch, asked
 from bflnode.node.keys.signer_messages import LENGTH, MAX_REQUEST_BYTES, SignerAwayError, SignerError
-from bflnode.node.signing import service
-from bflnode.node.signing.moving import move_key, remote_key_file
-from bflnode.node.signing.permissions import Act
-from bflnode.node.signing.service import run_signer, socket_path
+from bflnode.node.signer import service
+from bflnode.node.signer.moving import move_key, remote_key_file
+from bflnode.node.signer.permissions import Act
+from bflnode.node.signer.service import run_signer, socket_path
 from tests.node.command_line import complaint, read, run
 from tests.node.drivers import genesis_of, key_of
 from tests.node.stored_homes import home_with

@@ -7,7 +7,7 @@ import pytest
 
 from bflnode.consensus.chain.block import Block
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.node.state.chain import Chain
+from bflnode.node.chain.live import Chain
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.harness import Harness
 

@@ -11,8 +11,8 @@ import pytest
 
 from bflnode.consensus.chain.specification import MAX_PHASE_MS
 from bflnode.consensus.codec.keys import account_text
+from bflnode.node.chain.recovery import open_chain
 from bflnode.node.config.home import Home
-from bflnode.node.state.recovery import open_chain
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore
 from bflnode.storage.signer_wal import read_log

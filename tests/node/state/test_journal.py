@@ -7,7 +7,7 @@ import pytest
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import Hash
-from bflnode.node.state.journal import Journal, RoundEntry
+from bflnode.node.journal import Journal, RoundEntry
 from bflnode.storage.durable import TEMPORARY_SUFFIX
 from bflnode.storage.errors import StorageError
 

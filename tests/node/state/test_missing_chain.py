@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from bflnode.node.chain.recovery import open_chain
+from bflnode.node.chain.stored import LostChainError
 from bflnode.node.config.home import Home
 from bflnode.node.diagnosis.doctor import inspect_node
 from bflnode.node.diagnosis.stored_copies import stored_copy_checks
-from bflnode.node.state.recovery import open_chain
-from bflnode.node.state.stored_chain import LostChainError
 from bflnode.storage.signer_wal import SignerWal
 from tests.consensus.harness import Harness
 from tests.node.command_line import complaint, read, run

@@ -10,7 +10,9 @@ from bflnode.consensus.state.tables import TASKS
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.scoring.verdict import Measured, compare_with_alone
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.api.site_model_text import (
+from bflnode.node.models.next_step import FinishedTask, with_next_step
+from bflnode.node.models.verdicts import final_verdict
+from bflnode.node.reports.site_model_text import (
     _small_lead_text,
     absent_classes_text,
     against_alone_text,
@@ -18,9 +20,7 @@ from bflnode.node.api.site_model_text import (
     poor_fit,
     written_score_text,
 )
-from bflnode.node.api.site_scores import common_next_step, steps_cautions
-from bflnode.node.state.next_step import FinishedTask, with_next_step
-from bflnode.node.state.verdicts import final_verdict
+from bflnode.node.reports.site_scores import common_next_step, steps_cautions
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
 from tests.consensus.economy.contract_harness import ordered

@@ -14,10 +14,10 @@ from bflnode.consensus.economy.reputation import NEW
 from bflnode.consensus.rounds.registration import BROKEN_TO_LEAVE, register
 from bflnode.consensus.state.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.state.task_tables import REPUTATIONS, book_key
-from bflnode.node.commands.console.task_report import render_task
+from bflnode.node.chain.participation import awaited_sites, registration_refusal
+from bflnode.node.cli.console.task_report import render_task
 from bflnode.node.queries.tasks import Roster, task_json
-from bflnode.node.runtime.duty_health import missing_site_findings
-from bflnode.node.state.participation import awaited_sites, registration_refusal
+from bflnode.node.runtime.health.duty_health import missing_site_findings
 from tests.consensus.economy.ended import make_work, put_ended
 from tests.consensus.rounds.test_sums import ALL, commit, masked, play, reveal, settle
 

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from bflnode.node.config.home import HomeError
-from bflnode.node.state.privacy_ledger import Event, LedgerEntry, PrivacyLedger
+from bflnode.node.privacy.ledger import Event, LedgerEntry, PrivacyLedger
 from tests.node.nodes import by_command, running, small_network
 
 

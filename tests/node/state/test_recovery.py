@@ -9,9 +9,9 @@ from bflnode.consensus.chain.block import MAX_ROUND, VoteKind
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import BlockId
 from bflnode.consensus.tendermint.messages import SignVote, Step
+from bflnode.node.chain.live import Chain
+from bflnode.node.chain.recovery import MAX_ASIDE, begin_log, open_chain
 from bflnode.node.config.home import Home
-from bflnode.node.state.chain import Chain
-from bflnode.node.state.recovery import MAX_ASIDE, begin_log, open_chain
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore
 from bflnode.storage.signer_wal import DoubleSignError, SignerWal

@@ -10,9 +10,9 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.state.archive import archived_tasks
 from bflnode.consensus.state.tables import TASKS
 from bflnode.node.api.errors import InspectionError
-from bflnode.node.commands.proofs.proof_report import proven_facts
+from bflnode.node.cli.proofs.proof_report import proven_facts
+from bflnode.node.models.result_groups import choice_refusal, final_groups, group_cautions, group_remarks, result_groups
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.state.result_groups import choice_refusal, final_groups, group_cautions, group_remarks, result_groups
 from bflnode.node.studies.training_tables import group_table
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.old_tasks import archive_all, push_out

@@ -11,10 +11,10 @@ from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.home import Home
+from bflnode.node.models.served_task import last_successful_round, served_task, write_choice
+from bflnode.node.privacy.ledger import Approval, Event, LedgerEntry, PrivacyLedger
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.references import find_task
-from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry, PrivacyLedger
-from bflnode.node.state.served_task import last_successful_round, served_task, write_choice
 from tests.consensus.economy.contract_harness import REQUESTER, accept, cancel, network, ordered, publish
 from tests.consensus.harness import Harness, make_keys
 from tests.consensus.rounds import test_sum_bounds as bounds

@@ -8,11 +8,11 @@ import pytest
 from bflnode.consensus.chain.screen_records import SumMeasurement
 from bflnode.consensus.rounds.screening.sum_bounds import vector_verdict
 from bflnode.node.config.home import Home
+from bflnode.node.findings.record import SiteFinding, record_finding, rounds_text, stored_findings
+from bflnode.node.findings.screening import own_sums_finding, task_warnings
 from bflnode.node.queries.rounds import round_json
 from bflnode.node.queries.task_remarks import earlier_remarks, task_remarks
-from bflnode.node.runtime.screening_health import ScreeningLog
-from bflnode.node.state._round_findings import own_sums_finding, task_warnings
-from bflnode.node.state._site_findings import SiteFinding, record_finding, rounds_text, stored_findings
+from bflnode.node.runtime.health.screening_health import ScreeningLog
 from tests.consensus.economy.contract_harness import TERMS, ordered
 from tests.consensus.rounds.test_convergence import explained
 from tests.consensus.rounds.test_screening import FAULTY, FOUR, play

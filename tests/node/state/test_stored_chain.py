@@ -6,8 +6,8 @@ import plyvel
 import pytest
 
 from bflnode.consensus.state.tables import ACCOUNTS, Account
+from bflnode.node.chain.stored import ReplayFaultError, open_store, replay, stopped
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.state.stored_chain import ReplayFaultError, open_store, replay, stopped
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore, StorageError

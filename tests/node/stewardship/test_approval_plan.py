@@ -7,15 +7,15 @@ import pytest
 
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.recipes.installation import RecipeError
-from bflnode.node.pages.steward_views import StewardViews
+from bflnode.node.dashboard.steward_views import StewardViews
+from bflnode.node.owner.approval_plan import PROGRAM, ApprovalRequest, plan_approval
+from bflnode.node.owner.approvals import Choices, recipe_warnings
+from bflnode.node.owner.query_report import offer_facts
+from bflnode.node.owner.task_review import review_task
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.disclosure._task_consents import TaskConsentError
+from bflnode.node.privacy.disclosure.task_consents import TaskConsentError
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.stewardship._approval_plan import PROGRAM, ApprovalRequest, plan_approval
-from bflnode.node.stewardship.approvals import Choices, recipe_warnings
-from bflnode.node.stewardship.query_report import offer_facts
-from bflnode.node.stewardship.task_review import review_task
 from bflnode.node.testnets.consortium import approve_task
 from tests.node.command_line import read, run
 from tests.node.commands.datasets.test_one_approval import PLAIN, TABLE, TREES, table_home

@@ -8,14 +8,14 @@ import pytest
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.data.samples import DatasetError
-from bflnode.node.data.datasets import summary
+from bflnode.node.findings.label_status import label_status
+from bflnode.node.findings.label_warnings import record_warning, remedy_text
+from bflnode.node.ingest.summary import summary
+from bflnode.node.owner.enrolment import usable_datasets
+from bflnode.node.owner.setup import genesis_context
+from bflnode.node.privacy.actors import system_user
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.outputs.label_warnings import record_warning, remedy_text
-from bflnode.node.privacy.owner.enrolment import usable_datasets
-from bflnode.node.privacy.owner.setup import genesis_context
-from bflnode.node.state.actors import system_user
-from bflnode.node.stewardship.label_status import label_status
 from tests.node.command_line import read, run
 from tests.node.privacy.sites import SCHEMA, founded, patients
 from tests.node.rpc.test_logins import HOSTILE, PROXY, command, form, stewarded

@@ -6,7 +6,7 @@ import pytest
 from safetensors import safe_open
 from safetensors.numpy import load_file, save_file
 
-from bflnode.node.stewardship.model_origins import UNKNOWN_ORIGIN
+from bflnode.node.owner.model_origins import UNKNOWN_ORIGIN
 from tests.node.nodes import by_command, running, until_done
 from tests.node.privacy.sites import SCHEMA, founded
 

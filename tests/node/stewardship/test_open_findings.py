@@ -8,12 +8,12 @@ import pytest
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.state.tables import all_tasks
+from bflnode.node.findings.label_warnings import record_warning
+from bflnode.node.findings.record import SiteFinding, record_finding
+from bflnode.node.findings.screening import SUMS_NORM
+from bflnode.node.owner.approval_plan import ApprovalRequest, plan_approval
+from bflnode.node.owner.approvals import Choices
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.outputs.label_warnings import record_warning
-from bflnode.node.state._round_findings import SUMS_NORM
-from bflnode.node.state._site_findings import SiteFinding, record_finding
-from bflnode.node.stewardship._approval_plan import ApprovalRequest, plan_approval
-from bflnode.node.stewardship.approvals import Choices
 from bflnode.node.testnets.consortium import approve_task
 from tests.node.command_line import run
 from tests.node.commands.datasets.test_one_approval import DECLINED, TABLE, at_terminal, table_home

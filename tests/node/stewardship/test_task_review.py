@@ -6,12 +6,12 @@ import pytest
 
 from bflnode.fl.formulas.terms import Condition
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.owner.enrolment import reject
-from bflnode.node.privacy.owner.report import recorded_actions
+from bflnode.node.owner.approvals import reject_task
+from bflnode.node.owner.audit_report import recorded_actions
+from bflnode.node.owner.enrolment import reject
+from bflnode.node.owner.task_review import StaleReviewError, approve_reviewed, review_task
+from bflnode.node.privacy.actors import acting_as
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.state.actors import acting_as
-from bflnode.node.stewardship.approvals import reject_task
-from bflnode.node.stewardship.task_review import StaleReviewError, approve_reviewed, review_task
 from tests.node.privacy.sites import Site
 from tests.node.privacy.test_cohort_rules import analysis, describe, first_release, publish_plan
 from tests.node.privacy.test_sum_tasks import change_policy

@@ -2,12 +2,12 @@
 
 import pytest
 
-from bflnode.node.pages.advice import page_advice
+from bflnode.node.dashboard.advice import page_advice
+from bflnode.node.owner.descriptions import withdrawal_consequences
+from bflnode.node.owner.enrolment import Consent
+from bflnode.node.owner.query import task_query
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import plan_json, withdraw
-from bflnode.node.privacy.owner.enrolment import Consent
-from bflnode.node.privacy.owner.query import task_query
-from bflnode.node.stewardship.descriptions import withdrawal_consequences
 from tests.node.privacy.consortium import Consortium, colon_rows
 from tests.node.privacy.test_differencing import DICTIONARY, DONE, EVERYONE, EXPOSED, OLDER, TRICK
 

@@ -7,7 +7,7 @@ import torch
 from torch import nn
 
 from bflnode.fl.data.manifest import ModuleSpec
-from bflnode.node.studies._class_numbers import class_number_notes, numbering_notes
+from bflnode.node.studies.class_numbers import class_number_notes, numbering_notes
 from bflnode.studies import SettingsError, start_testnet
 
 NUMBERS = "The task trains with these class numbers: "

@@ -8,7 +8,7 @@ import pytest
 
 from bflnode.fl.data.samples import load_shard
 from bflnode.node.config.home import Home
-from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.studies.training_request import training_settings
 from bflnode.studies import SettingsError
 from tests.node.command_line import complaint, read, run

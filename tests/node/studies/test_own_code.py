@@ -14,7 +14,7 @@ from bflnode.node.api.errors import UnreachableError
 from bflnode.node.config.settings import change_settings
 from bflnode.node.daemon import _started, _write_address_file
 from bflnode.node.rpc import server as rpc
-from bflnode.node.studies import recipe_check
+from bflnode.node.studies.capture import recipe_check
 from bflnode.node.studies.own_code import own_code
 from bflnode.node.studies.training_request import training_settings
 from bflnode.node.testnets.folder import free_ports
@@ -165,7 +165,7 @@ def test_all_trials_of_a_model_share_a_process_unless_one_may_use_a_gpu(
     monkeypatch.setattr(check_steps, "gpu_devices", list)
     monkeypatch.setattr(check_steps, "visible_gpus", lambda: gpus)
     read("data", "add", "rows", "rows.npz")
-    monkeypatch.setattr("bflnode.node.wait_notices.NOTICE_S", 0.01)
+    monkeypatch.setattr("bflnode.node.support.wait_notices.NOTICE_S", 0.01)
     log, said, earlier = Path("builds").absolute(), [], set(calls._processes)
     code = notebook(COUNTING.replace("LOG", repr(str(log))))
 

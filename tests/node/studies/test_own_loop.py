@@ -22,9 +22,9 @@ from bflnode.fl.recipes.runner.native import NativeRecipe, NativeSite
 from bflnode.fl.tensors.weights import table_of
 from bflnode.fl.train.loop_check import try_round
 from bflnode.fl.train.loop_data import stored_split, validation_file, validation_split
+from bflnode.node.studies.capture.recipe_values import RecordsError
 from bflnode.node.studies.own_code import own_code
 from bflnode.node.studies.own_loop import require_usable
-from bflnode.node.studies.recipe_values import RecordsError
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.studies import SettingsError
 from tests.node.studies.test_recipe_source import notebook

@@ -7,13 +7,13 @@ import numpy as np
 import pytest
 
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
-from bflnode.node.commands.training import publish_settings
-from bflnode.node.formatting import moment
-from bflnode.node.operations import drafting, publishing
+from bflnode.node.actions.publishing import drafting, publish
+from bflnode.node.cli.training import publish_settings
 from bflnode.node.studies import study, training_request
 from bflnode.node.studies.repeats import matching
 from bflnode.node.studies.repeats.identity import request_identity, with_contents
 from bflnode.node.studies.sites import Sites
+from bflnode.node.support.formatting import moment
 from bflnode.node.tasks.builder import with_network_defaults
 from bflnode.node.tasks.task_file import nest
 from bflnode.studies import PublicationError, SettingsError, connect
@@ -129,7 +129,7 @@ def test_an_interrupt_while_validators_accept_the_task_leaves_it_unconfirmed(pai
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr(publishing, "wait_for_acceptance", interrupt)
+        patch.setattr(publish, "wait_for_acceptance", interrupt)
         assert run(*PUBLISH).exit_code != 0
     new, resumed = read(*PUBLISH, "--new"), run(*PUBLISH).stdout
     assert ([new["id"]], new["is_resumed"]) == (paid()[1:], False)

@@ -19,8 +19,8 @@ from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.module import ModuleRecipe
 from bflnode.fl.support.seeding import seeded
 from bflnode.fl.train.own_check import batch_loss
+from bflnode.node.studies.capture.recipe_check import TOLERANCE
 from bflnode.node.studies.own_code import own_code
-from bflnode.node.studies.recipe_check import TOLERANCE
 from tests.node.studies.test_recipe_source import notebook
 
 NETWORKS = 60

@@ -8,7 +8,7 @@ import pytest
 import torch
 
 from bflnode.node.config.home import Home
-from bflnode.node.studies.recipe_source import write_recipe
+from bflnode.node.studies.capture.recipe_source import write_recipe
 from bflnode.node.studies.training_request import training_settings
 from bflnode.studies import SettingsError
 from tests.e2e.notebook import run_cell

@@ -7,8 +7,8 @@ import pandas as pd
 import pytest
 from torch import nn
 
-from bflnode.node.commands.console.options import UNREACHABLE
-from bflnode.node.commands.training import _task_wait
+from bflnode.node.cli.console.options import UNREACHABLE
+from bflnode.node.cli.training import task_wait
 from bflnode.node.config.home import Home
 from bflnode.node.studies import task as task_module
 from bflnode.node.testnets import processes
@@ -63,7 +63,7 @@ def test_the_command_that_waits_for_a_result_outlasts_a_restart_but_not_a_node_t
         if events and events[0][0] in line:
             events.pop(0)[1]()
 
-    monkeypatch.setattr(_task_wait, "notify", notify)
+    monkeypatch.setattr(task_wait, "notify", notify)
     with start_testnet(FRAME, 2, outcome="state", config=CONFIG) as net:
         kill, restart = ("", lambda: processes.kill(net.home)), lambda: processes.up(net.sites.testnet)
         command = ("task", "result", "--wait", "-o", tmp_path / "model", "--home", net.home.root)
@@ -71,7 +71,7 @@ def test_the_command_that_waits_for_a_result_outlasts_a_restart_but_not_a_node_t
         events = [kill, ("lost the connection", restart)]
         assert (read(*command)["status"], events) == ("done", [])
 
-        monkeypatch.setattr("bflnode.node.wait_notices.RECONNECT_S", 0.1)
+        monkeypatch.setattr("bflnode.node.support.wait_notices.RECONNECT_S", 0.1)
         net.train("linear", name="second", rounds=2)
         events = [kill]
         assert "once the node runs, repeat this command" in complaint(run(*command), UNREACHABLE)

@@ -8,7 +8,7 @@ import pytest
 from bflnode.consensus.codec.types import BlobId
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.state.privacy_ledger import PrivacyLedger
+from bflnode.node.privacy.ledger import PrivacyLedger
 from bflnode.node.testnets.processes import poll
 from bflnode.storage.blob_store import BlobStore
 from bflnode.studies import SettingsError, start_testnet

@@ -13,7 +13,7 @@ from torch import nn
 import bflnode
 from bflnode.datasets import load_shard
 from bflnode.fl.models.model_file import read_model
-from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.studies import connect
 from tests.node.command_line import read, run
 

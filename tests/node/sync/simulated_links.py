@@ -13,7 +13,7 @@ import trio
 from bflnode.consensus.codec.blob import CHUNK_BYTES, BlobManifest, chunk_count
 from bflnode.node.p2p.messages import MANIFESTS, ManifestRequest, RangeRequest
 from bflnode.node.p2p.network import RemoteRefusal, TransportError
-from bflnode.node.sync.exchange import BlobExchange
+from bflnode.node.sync.blob_exchange import BlobExchange
 from bflnode.node.sync.scheduling import DOWNLOAD_TASK
 
 RANGES = {count: bytes(count * CHUNK_BYTES) for count in range(1, 5)}

@@ -9,9 +9,9 @@ import trio
 
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.lightclient.verifier import Trust
+from bflnode.node.chain.live import Chain
 from bflnode.node.p2p.messages import FinalBlock
-from bflnode.node.state.chain import Chain
-from bflnode.node.sync.absence import DAY_MS, LISTEN_S, WeakSubjectivityCheck
+from bflnode.node.sync.weak_subjectivity import DAY_MS, LISTEN_S, WeakSubjectivityCheck
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.harness import Harness
 from tests.node.networks import eventually

@@ -6,12 +6,12 @@ import trio
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.ledger import validate_block
 from bflnode.consensus.lightclient.verifier import make_light_chain
+from bflnode.node.chain.stored import open_store
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.messages import BlocksRequest
-from bflnode.node.state.stored_chain import open_store
+from bflnode.node.sync.block_sync import FIRST_BLOCK, serve_blocks
 from bflnode.node.sync.snapshots import Snapshots, prune
-from bflnode.node.sync.synchroniser import FIRST_BLOCK, serve_blocks
 from bflnode.storage import block_pruning
 from bflnode.storage.chain_check import check_links
 from bflnode.storage.errors import MissingError

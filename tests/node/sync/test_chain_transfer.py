@@ -218,8 +218,8 @@ def test_an_import_that_is_killed_goes_on_where_it_was(
 ) -> None:
     home: Home = home_with(tmp_path / "home", harness.genesis, harness.keys[0])
     script = (
-        "from bflnode.node.state import block_run; block_run.MAX_RUN_BLOCKS = 2; "
-        "from bflnode.storage.failpoints import arm; arm(); from bflnode.node.cli import main; main()"
+        "from bflnode.node.chain import block_run; block_run.MAX_RUN_BLOCKS = 2; "
+        "from bflnode.storage.failpoints import arm; arm(); from bflnode.node.cli.root import main; main()"
     )
     command = [sys.executable, "-P", "-c", script, "chain", "import", str(archive), "--home", str(home.root)]
     for moment, runs, height in (("before", 2, 2), ("after", 1, 4)):

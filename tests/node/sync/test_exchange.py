@@ -12,7 +12,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.p2p.messages import CHUNKS, MANIFESTS, ChunkRequest, ManifestRequest
 from bflnode.node.p2p.network import PeerId
 from bflnode.node.runtime.node import Node
-from bflnode.node.sync import exchange as limits
+from bflnode.node.sync import blob_exchange as limits
 from tests.node.networks import eventually
 from tests.node.nodes import opened, small_network
 from tests.node.strangers import Stranger, stranger_of, stranger_of_kind

@@ -12,7 +12,6 @@ from bflnode.consensus.codec.blob import CHUNK_BYTES, manifest_of
 from bflnode.consensus.rounds.duties import AcceptTask, FetchAndVote
 from bflnode.consensus.state.archive import is_archived
 from bflnode.consensus.state.tables import all_tasks
-from bflnode.node.clock import now_ms
 from bflnode.node.duties import acceptance, validator
 from bflnode.node.duties.errors import CannotFulfilError
 from bflnode.node.p2p.messages import (
@@ -28,7 +27,8 @@ from bflnode.node.p2p.messages import (
     RangeRequest,
 )
 from bflnode.node.p2p.network import RemoteRefusal
-from bflnode.node.runtime.health import Cause
+from bflnode.node.runtime.health.findings import Cause
+from bflnode.node.support.clock import now_ms
 from bflnode.node.sync.sharing import Holdings
 from tests.consensus import harness as harness_module
 from tests.consensus.economy.contract_harness import TERMS, VALUED_TERMS, network, publish

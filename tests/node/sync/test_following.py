@@ -15,7 +15,7 @@ from bflnode.node.bft import transaction_relay
 from bflnode.node.p2p import relays
 from bflnode.node.p2p.messages import CERTIFICATES, FINALS, HELLO, PROPOSALS, STATUS, VOTES, FinalBlock, PushedBlock
 from bflnode.node.p2p.network import RemoteRefusal
-from bflnode.node.runtime.health import Cause, diagnose
+from bflnode.node.runtime.health.findings import Cause, diagnose
 from bflnode.node.sync import following
 from bflnode.node.sync.sources import Timing
 from tests.node.drivers import PARAMETERS, genesis_of, key_of

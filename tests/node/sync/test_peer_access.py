@@ -25,7 +25,7 @@ from bflnode.node.p2p.messages import (
     transactions_topic,
 )
 from bflnode.node.p2p.network import RemoteRefusal
-from bflnode.node.runtime.health import Cause, diagnose
+from bflnode.node.runtime.health.findings import Cause, diagnose
 from bflnode.node.runtime.node import Node
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.storage.durable import write_durably

@@ -10,7 +10,7 @@ from bflnode.consensus.codec.encoding import encode
 from bflnode.node.p2p.messages import CHUNKS, MAX_RANGE_CHUNKS, RATES, ChunkRequest, RangeRequest
 from bflnode.node.p2p.network import RemoteRefusal
 from bflnode.node.p2p.transport.rate_limits import Rate
-from bflnode.node.sync import exchange
+from bflnode.node.sync import blob_exchange
 from bflnode.node.sync.scheduling import AdaptiveWindow, Window
 from tests.node.networks import eventually
 from tests.node.p2p.test_relays import star
@@ -32,7 +32,7 @@ class WideWindow(AdaptiveWindow):
 
 @pytest.fixture(autouse=True)
 def fast_links(monkeypatch):
-    monkeypatch.setattr(exchange, "AdaptiveWindow", WideWindow)
+    monkeypatch.setattr(blob_exchange, "AdaptiveWindow", WideWindow)
 
 
 async def requests_for_download(node):

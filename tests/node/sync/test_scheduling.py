@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from bflnode.consensus.codec.blob import CHUNK_BYTES
-from bflnode.node.sync.exchange import MAX_PARALLEL_BLOBS
+from bflnode.node.sync.blob_exchange import MAX_PARALLEL_BLOBS
 from bflnode.node.sync.scheduling import (
     BULK_WINDOW,
     DOWNLOAD_TASK,

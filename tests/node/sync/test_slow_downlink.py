@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from bflnode.node.duties.label_check import LabelChecking
-from bflnode.node.sync.exchange import MAX_PAUSE_S
+from bflnode.node.sync.blob_exchange import MAX_PAUSE_S
 from bflnode.node.sync.scheduling import BACKGROUND
 from tests.node.sync.simulated_links import SimulatedLinks
 from tests.node.sync.test_scheduling import reproducible  # noqa: F401 - an autouse fixture

@@ -16,11 +16,11 @@ from bflnode.consensus.lightclient.verifier import LightChain, Trust, verify_lig
 from bflnode.consensus.state.snapshot import MAX_SNAPSHOT_BYTES, Snapshot
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.audit.verify import verify_chain
-from bflnode.node.cli import bflnode
+from bflnode.node.chain.stored import open_store
+from bflnode.node.cli.root import bflnode
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Synchronisation
 from bflnode.node.p2p.messages import MAX_OFFERS_BYTES, LightChainRequest, SnapshotOffers, SnapshotsRequest
-from bflnode.node.state.stored_chain import open_store
 from bflnode.node.sync.snapshots import Snapshots, base_state, delete_snapshot, serve_light_chain
 from bflnode.node.sync.state_sync import Verified, adopt
 from bflnode.storage.blob_store import BlobStore

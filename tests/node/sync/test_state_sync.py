@@ -17,7 +17,7 @@ from bflnode.consensus.codec.types import BlobId, BlockId
 from bflnode.consensus.lightclient.verifier import Trust, make_light_chain
 from bflnode.consensus.state.snapshot import Snapshot, read_entries, write_entries
 from bflnode.consensus.state.tables import current_validators
-from bflnode.node import clock as node_clock
+from bflnode.node.chain.stored import open_store
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.messages import (
@@ -35,7 +35,7 @@ from bflnode.node.p2p.messages import (
 from bflnode.node.p2p.network import NetworkConfig, PeerId, open_network
 from bflnode.node.p2p.protection.peer_slots import PeerPriority
 from bflnode.node.runtime.node import Node
-from bflnode.node.state.stored_chain import open_store
+from bflnode.node.support import clock as node_clock
 from bflnode.node.sync import state_sync
 from bflnode.node.sync.state_sync import parse_trust, ranked, sync_state
 from bflnode.storage.chain_store import ChainStore

@@ -12,6 +12,7 @@ import trio
 
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.tendermint.messages import ConsensusStatus, Step
+from bflnode.node.chain.stored import open_store
 from bflnode.node.config.home import Home
 from bflnode.node.p2p.messages import (
     BLOCKS,
@@ -26,10 +27,9 @@ from bflnode.node.p2p.messages import (
 from bflnode.node.p2p.network import MAX_ANSWER_BYTES, PeerId
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime.node import Node
-from bflnode.node.state.stored_chain import open_store
 from bflnode.node.sync import block_batches, claims
-from bflnode.node.sync import synchroniser as limits
-from bflnode.node.sync.synchroniser import serve_blocks
+from bflnode.node.sync import block_sync as limits
+from bflnode.node.sync.block_sync import serve_blocks
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.harness import Harness
 from tests.node.networks import eventually
@@ -200,7 +200,7 @@ async def test_a_claim_that_is_not_backed_by_blocks_loses_its_weight(
     network: Network, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, answer: Answer
 ) -> None:
     """One stranger kept a node unready for as long as it was connected, with three lines of log a second."""
-    caplog.set_level(logging.INFO, "bflnode.node.sync.synchroniser")
+    caplog.set_level(logging.INFO, "bflnode.node.sync.block_sync")
     monkeypatch.setattr(limits, "REQUEST_TIMEOUT_S", 0.2)
     twin = Home(Path(shutil.copytree(network.newcomer.root, network.newcomer.root.parent / "twin")))
     shutil.copytree(network.helpers[0].root / "config", twin.root / "config", dirs_exist_ok=True)
@@ -222,7 +222,7 @@ async def test_a_claim_that_is_not_backed_by_blocks_loses_its_weight(
             await trio.sleep(0.02)
         assert liar.asked.count(BLOCKS) == asked
         assert score_of(node, liar) > 0
-        said = [record.getMessage() for record in caplog.records if record.name == "bflnode.node.sync.synchroniser"]
+        said = [record.getMessage() for record in caplog.records if record.name == "bflnode.node.sync.block_sync"]
         assert [liar.network.peer_id in text for text in said] == [True]
         nursery.cancel_scope.cancel()
 

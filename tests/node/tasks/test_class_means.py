@@ -24,10 +24,10 @@ from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.duties.context import DutyContext
 from bflnode.node.duties.scoring import Scorer
-from bflnode.node.founding.network_file import NetworkFile, draft_for_model, founding_task
+from bflnode.node.journal import Journal
+from bflnode.node.membership.founding.network_file import NetworkFile, draft_for_model, founding_task
+from bflnode.node.models.served_task import write_choice
 from bflnode.node.privacy.guarantee import privacy_text, rounds_share
-from bflnode.node.state.journal import Journal
-from bflnode.node.state.served_task import write_choice
 from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.inputs import load_options
 from bflnode.node.tasks.notes import task_notes
@@ -35,7 +35,7 @@ from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import nest, parse_settings
 from bflnode.node.testnets.folder import TestnetOptions as Options
 from bflnode.node.testnets.task import task_settings
-from bflnode.node.workers.worker_jobs import run_job
+from bflnode.node.workers.handlers import run_job
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import accept, network, publish
 from tests.consensus.harness import blob

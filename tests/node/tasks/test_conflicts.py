@@ -9,8 +9,8 @@ import pytest
 from bflnode.node.tasks.builder import toml_spelling
 from bflnode.node.tasks.conditions import SETTING, Conflict, equals, used, violations, without
 from bflnode.node.tasks.conflicts import CONFLICTS
+from bflnode.node.tasks.entry_points import ENTRY_POINTS
 from bflnode.node.tasks.task_file import DEFAULTS, setting_schemas
-from bflnode.node.tasks.venues import ENTRY_POINTS
 from bflnode.node.testnets.task import flag_spelling
 
 GENERATOR = Path(__file__).parents[3] / "docs" / "tools" / "task_reference.py"

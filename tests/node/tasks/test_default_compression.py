@@ -5,8 +5,8 @@ import pytest
 from bflnode.consensus.chain.terms import compresses
 from bflnode.node.experiments.task import with_recipe_kind
 from bflnode.node.tasks import assembly
+from bflnode.node.tasks.entry_points import TESTNET
 from bflnode.node.tasks.task_file import parse_settings
-from bflnode.node.tasks.venues import TESTNET
 from tests.node.tasks.test_entry_points import folder as folder
 from tests.node.tasks.test_entry_points import network_file, partitioned, sites
 from tests.node.tasks.test_written_defaults import experiment, published, stored

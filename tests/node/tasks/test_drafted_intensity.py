@@ -12,9 +12,9 @@ from bflnode.fl.loaders.datasets import load, load_shard
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.simulation.population import load_data
 from bflnode.fl.support.progress import silent
-from bflnode.node.commands.operations.founding import found
+from bflnode.node.cli.admin.founding import found
 from bflnode.node.config.home import Home
-from bflnode.node.founding.sites import SiteNetworkOptions, data_of_all
+from bflnode.node.membership.founding.sites import SiteNetworkOptions, data_of_all
 from bflnode.node.testnets import folder, homes
 from bflnode.node.testnets.models import founding_model
 from tests.fl.images.test_folder import write_tree

@@ -39,7 +39,7 @@ from bflnode.node.experiments.run import (
 )
 from bflnode.node.experiments.store import ExperimentFolder, make_folder
 from bflnode.node.experiments.task import EXPERIMENT_KEYS
-from bflnode.node.founding.genesis import found
+from bflnode.node.membership.founding.genesis import found
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import nest, read_order, setting_schemas
 from bflnode.node.testnets.folder import load_testnet

@@ -8,20 +8,20 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.engines import engine_for
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.sums.gam.budget import MAX_ROUNDS, MIN_ROUNDS
+from bflnode.node.actions.publishing.drafting import draft_task
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.data.model_files import content_id, with_description
 from bflnode.node.experiments.task import expand_task
-from bflnode.node.founding.network_file import NetworkFile, founding_task
-from bflnode.node.operations.drafting import draft_task
+from bflnode.node.membership.founding.network_file import NetworkFile, founding_task
+from bflnode.node.models.model_files import content_id, with_description
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import privacy_text, rounds_share
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.privacy.ledger import Event
 from bflnode.node.task_profile import task_profile
-from bflnode.node.tasks._default_model import with_table_model
+from bflnode.node.tasks.default_model import with_table_model
+from bflnode.node.tasks.entry_points import PUBLISHED
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
-from bflnode.node.tasks.venues import PUBLISHED
-from bflnode.node.testnets._trial_task import read_trial
+from bflnode.node.testnets.trial_task import read_trial
 from bflnode.node.workers.sum_jobs import sum_task
 from tests.node.command_line import complaint, run
 from tests.node.tasks.test_sums import NUMERIC, SCHEMA, drafted, table

@@ -14,11 +14,11 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.model_file import ModelDescription, read_model
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse, serialize
-from bflnode.node.commands.training.tasks import draft_for_chain
+from bflnode.node.cli.training.tasks import draft_for_chain
 from bflnode.node.config.home import HomeError, make_home
-from bflnode.node.data.model_files import content_id, with_description
 from bflnode.node.experiments.round import model_id
-from bflnode.node.founding.network_file import kept_copy, read_agreement
+from bflnode.node.membership.founding.network_file import kept_copy, read_agreement
+from bflnode.node.models.model_files import content_id, with_description
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import read_order
 from tests.consensus import harness

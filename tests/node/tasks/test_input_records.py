@@ -17,18 +17,17 @@ from bflnode.fl.data.manifest import Preprocessing, TaskManifest, without_record
 from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.node.actions.publishing.drafting import draft_task
+from bflnode.node.actions.publishing.review import has_settings_of
 from bflnode.node.config.home import Home
-from bflnode.node.data._plain_manifest import plain_manifest
-from bflnode.node.data._site_inputs import SiteInputs, keep_record, site_inputs, site_warning
-from bflnode.node.data.datasets import summary, summary_of
-from bflnode.node.data.task_models import model_of
-from bflnode.node.duties._input_records import note_inputs
-from bflnode.node.operations.drafting import draft_task
-from bflnode.node.operations.review import has_settings_of
+from bflnode.node.duties.input_records import note_inputs
+from bflnode.node.ingest.summary import summary, summary_of
+from bflnode.node.models.site_inputs import SiteInputs, keep_record, site_inputs, site_warning
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.studies.training_request import training_settings
-from bflnode.node.tasks._input_records import record_notes
+from bflnode.node.task_model import model_of, plain_manifest
 from bflnode.node.tasks.builder import TaskSettingsError
+from bflnode.node.tasks.input_records import record_notes
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.recipe_task import RecipeSite, described_model, start_recipe
 from bflnode.node.tasks.task_file import TaskFile

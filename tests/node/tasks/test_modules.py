@@ -13,11 +13,11 @@ from bflnode.consensus.chain.terms import RecipeTraining, Screen, screen_of, ter
 from bflnode.fl.data.manifest import ManifestError, ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.recipes.module_samples import module_samples
 from bflnode.fl.tensors.weights import serialize, table_of
+from bflnode.node.actions.publishing.training_review import training_notes
 from bflnode.node.config.home import HomeError
-from bflnode.node.data.datasets import summary
-from bflnode.node.duties.models import check_model
-from bflnode.node.founding.network_file import NetworkFile, founding_task
-from bflnode.node.operations.training_review import training_notes
+from bflnode.node.duties.task_models import check_model
+from bflnode.node.ingest.summary import summary
+from bflnode.node.membership.founding.network_file import NetworkFile, founding_task
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.recipe_task import RecipeSite, described_model
 from bflnode.node.tasks.task_file import parse_settings

@@ -13,14 +13,14 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.simulation.population import make_population
+from bflnode.node.actions.publishing.drafting import draft_task
 from bflnode.node.config.home import Home
 from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.pool import InProcessPool
 from bflnode.node.experiments.run import make_configured_method, population_options, read_data
 from bflnode.node.experiments.store import make_folder
-from bflnode.node.founding.genesis import found
-from bflnode.node.operations.drafting import draft_task
+from bflnode.node.membership.founding.genesis import found
 from bflnode.node.tasks.task_file import read_order
 from tests.node.command_line import run
 from tests.node.founding.founders import NETWORK, SCHEMA, TABLES, agreement, member

@@ -17,7 +17,7 @@ from bflnode.consensus.state.tables import PARTICIPANTS, TASKS, participant_key
 from bflnode.consensus.state.task_tables import REPUTATIONS, ReputationEntry, book_key
 from bflnode.consensus.state.tree import StateView
 from bflnode.node.config.settings import Tasks
-from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry, PrivacyLedger
+from bflnode.node.privacy.ledger import Approval, Event, LedgerEntry, PrivacyLedger
 from bflnode.node.tasks.policy import TaskPolicy, longest_round_ms
 from tests.consensus.harness import Harness
 

@@ -23,9 +23,9 @@ from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import parse_toml
-from bflnode.node.data.model_files import content_id, with_description
 from bflnode.node.duties.acceptance import NO_BLOB, check_files
 from bflnode.node.keys.sealing import open_sealed
+from bflnode.node.models.model_files import content_id, with_description
 from bflnode.node.tasks.publish import Draft, build_draft, read_samples
 from bflnode.node.tasks.task_file import TaskFile, read_order
 from bflnode.storage.blob_store import BlobStore

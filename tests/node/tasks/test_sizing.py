@@ -16,15 +16,15 @@ from bflnode.consensus.chain.terms import (
 )
 from bflnode.node.config.settings import Tasks
 from bflnode.node.duties.acceptance import check_model
-from bflnode.node.founding.genesis import found
+from bflnode.node.membership.founding.genesis import found
 from bflnode.node.tasks.assembly import assemble
 from bflnode.node.tasks.builder import TaskInputs, TaskSettingsError, build_specification
+from bflnode.node.tasks.entry_points import PUBLISHED
 from bflnode.node.tasks.notes import publishing_notes
 from bflnode.node.tasks.policy import costs_against
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.sizing import Footprint, footprint, with_valuation_time
 from bflnode.node.tasks.task_file import parse_settings
-from bflnode.node.tasks.venues import PUBLISHED
 from tests.node.founding.founders import NETWORK, agreement, member
 
 MB = 10**6

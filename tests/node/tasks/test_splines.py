@@ -11,8 +11,8 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
-from bflnode.node.data.model_files import content_id, load_model, with_description
 from bflnode.node.experiments.task import expand_task
+from bflnode.node.models.model_files import content_id, load_model, with_description
 from tests.node.command_line import read
 from tests.node.tasks.test_sums import NUMERIC, SCHEMA, SITES, drafted, initialised, table
 

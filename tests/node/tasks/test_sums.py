@@ -11,9 +11,9 @@ from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.sums.newton.engine import DEFAULT_ROUNDS
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.config.home import HomeError
-from bflnode.node.data.model_files import content_id, with_description
-from bflnode.node.founding.genesis import found
-from bflnode.node.founding.network_file import draft_for_tables
+from bflnode.node.membership.founding.genesis import found
+from bflnode.node.membership.founding.network_file import draft_for_tables
+from bflnode.node.models.model_files import content_id, with_description
 from bflnode.node.privacy.policy import load_policies
 from bflnode.node.tasks.builder import with_default_participants
 from bflnode.node.tasks.publish import build_draft

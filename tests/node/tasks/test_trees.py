@@ -10,7 +10,7 @@ from bflnode.consensus.chain.terms import terms_faults, terms_in_force, tree_ver
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
-from bflnode.node.data.model_files import content_id, with_description
+from bflnode.node.models.model_files import content_id, with_description
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.roles import missing_indicator_warnings
 from bflnode.node.tasks.task_file import nest, parse_settings

@@ -16,7 +16,7 @@ from bflnode.consensus.economy.shapley import TOLERANCE, packed, unpacked
 from bflnode.consensus.rounds.duties import ValueModels
 from bflnode.consensus.state.tables import TASKS, all_tasks
 from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation, ShapleyValue
-from bflnode.node.duties.valuation import ShapleyEvaluator
+from bflnode.node.duties.shapley import ShapleyEvaluator
 from bflnode.node.keys.sealing import seal
 from bflnode.node.runtime.node import Node
 from bflnode.node.tasks.publish import build_draft

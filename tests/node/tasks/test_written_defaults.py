@@ -8,10 +8,10 @@ from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.fl.train.settings import OPTION_KEYS
 from bflnode.node.task_profile import site_training
+from bflnode.node.tasks.entry_points import EXPERIMENT, FOUNDING, PUBLISHED, TESTNET
 from bflnode.node.tasks.min_steps import MIN_STEPS
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import read_order, setting_schemas
-from bflnode.node.tasks.venues import EXPERIMENT, FOUNDING, PUBLISHED, TESTNET
 from tests.node.tasks.test_entry_points import experiment_run, network_file, partitioned, sites, write
 from tests.node.tasks.test_entry_points import folder as folder
 

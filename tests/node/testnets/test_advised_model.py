@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.node.commands.operations import report_text
+from bflnode.node.cli.testnets import report_text
 from bflnode.node.testnets import trial_summary
-from bflnode.node.testnets._advised_model import baseline_size_text, quality_text
+from bflnode.node.testnets.advised_model import baseline_size_text, quality_text
 from bflnode.node.testnets.auto.advice import Advice, trial_advice
 from bflnode.node.testnets.folder import TestnetOptions as Options
 

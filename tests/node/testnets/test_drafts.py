@@ -11,7 +11,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.node.config.home import HomeError
-from bflnode.node.data.model_files import content_id, with_description
+from bflnode.node.models.model_files import content_id, with_description
 from bflnode.node.testnets import homes
 from tests.fl.images.test_folder import picture, write_tree
 from tests.fl.scans import dicom

@@ -13,8 +13,8 @@ import click
 import numpy as np
 import pytest
 
-from bflnode.node.commands.operations import start_join
-from bflnode.node.commands.operations.new_home import JoinRequest
+from bflnode.node.cli.admin import start_join
+from bflnode.node.cli.admin.new_home import JoinRequest
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration

@@ -18,7 +18,7 @@ from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.loaders import datasets
 from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.fl.models.task_model import task_model
-from bflnode.node.commands.operations._testnet_setup import DATASETS
+from bflnode.node.cli.testnets.setup import DATASETS
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.transport.listening import check_port_is_free

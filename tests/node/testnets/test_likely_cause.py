@@ -4,14 +4,14 @@ from dataclasses import asdict
 
 import pytest
 
-from bflnode.node.api.site_scores import common_next_step, site_warnings, steps_cautions
-from bflnode.node.commands.operations.report_text import _mean_gain_text, _with_cause
-from bflnode.node.state._round_findings import LABELS
-from bflnode.node.state._site_findings import SiteFinding
-from bflnode.node.testnets._likely_cause import likely_cause, without_suspicions
+from bflnode.node.cli.testnets.report_text import _mean_gain_text, _with_cause
+from bflnode.node.findings.record import SiteFinding
+from bflnode.node.findings.screening import LABELS
+from bflnode.node.reports.site_scores import common_next_step, site_warnings, steps_cautions
 from bflnode.node.testnets.faulty_nodes import _remarks
 from bflnode.node.testnets.folder import Testnet as Network
 from bflnode.node.testnets.folder import TestnetOptions as Options
+from bflnode.node.testnets.likely_cause import likely_cause, without_suspicions
 from bflnode.node.testnets.trial_summary import counts_text
 
 MASKED = {"agreed": {"secure_aggregation": True}}

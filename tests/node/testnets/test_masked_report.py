@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from bflnode.node.state.journal import Journal
+from bflnode.node.journal import Journal
 from bflnode.node.testnets.checks import CommonChain, StoppedNode
 from bflnode.storage.chain_store import ChainStore
 from tests.node.stored_homes import store_chain

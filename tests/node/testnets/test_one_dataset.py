@@ -194,7 +194,7 @@ def test_a_missing_outcome_is_refused_with_the_candidates_and_leaves_no_folder()
 
 
 def test_a_terminal_is_asked_for_the_outcome(monkeypatch):
-    from bflnode.node.cli import bflnode
+    from bflnode.node.cli.root import bflnode
 
     keyboard, terminal = pty.openpty()
     os.write(keyboard, b"Befund\n")

@@ -9,7 +9,8 @@ import pytest
 from bflnode.node.config.home import Home, HomeError, make_home, read_seed
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.diagnosis.machine import private_data_check
-from bflnode.node.keys import keystore, private_files
+from bflnode.node.keys import keystore
+from bflnode.node.support import private_files
 from bflnode.node.testnets import folder
 from bflnode.node.testnets.homes import add_node, make_testnet
 from tests.node.command_line import run

@@ -13,7 +13,7 @@ from bflnode.node.config.settings import load_configuration
 from bflnode.node.testnets import homes as testnet_homes
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import free_ports
-from bflnode.node.workers import _sockets, launcher_client
+from bflnode.node.workers import launcher_client, sockets
 from bflnode.node.workers.launcher import LauncherError, StartProcess
 from bflnode.storage.home_lock import HomeLock, running_pid
 from tests.fork_server import fork_launcher
@@ -106,7 +106,7 @@ def test_stopping_one_of_several_by_an_unknown_name_is_refused(testnet: testnet_
 
 @pytest.mark.slow
 def test_a_failed_start_leaves_no_process_and_the_advice_on_a_taken_port_works(short_path, monkeypatch):
-    monkeypatch.setattr(_sockets, "takes_sockets", lambda _: False)  # as on exFAT
+    monkeypatch.setattr(sockets, "takes_sockets", lambda _: False)  # as on exFAT
     net = testnet_homes.make_testnet(short_path / "net", replace(OPTIONS, validators=2))
     port, key = load_configuration(net.homes[0]).p2p.port, net.homes[1].peer_key_file
     try:

@@ -7,8 +7,8 @@ import shutil
 import pytest
 
 from bflnode.node.testnets import processes
-from bflnode.node.testnets._refusing_sites import require_willing_sites
 from bflnode.node.testnets.folder import load_testnet
+from bflnode.node.testnets.refusing_sites import require_willing_sites
 from tests.node.command_line import complaint, run
 from tests.ready_python import starting_at_once
 

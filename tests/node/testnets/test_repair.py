@@ -3,8 +3,8 @@
 import pytest
 
 from bflnode.consensus.codec.types import BlobId
-from bflnode.node.operations import results
-from bflnode.node.operations.errors import NotReadyError
+from bflnode.node.actions.errors import NotReadyError
+from bflnode.node.actions.prediction import results
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.report import make_report

@@ -11,7 +11,7 @@ from bflnode.fl.tensors.weights import parse
 from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.local import SiteRound, measured_round
 from bflnode.fl.train.settings import SiteTraining
-from bflnode.node.sync.absence import SHORTEST_BOND_MS
+from bflnode.node.sync.weak_subjectivity import SHORTEST_BOND_MS
 from bflnode.node.testnets.demo import live_options
 from bflnode.node.testnets.homes import local_parameters, make_testnet
 from bflnode.node.testnets.task import task_settings

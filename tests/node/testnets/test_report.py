@@ -18,9 +18,9 @@ from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.state.tables import ACCOUNTS, SETTLED, TASKS, Account
 from bflnode.consensus.state.task_tables import VALUATIONS
 from bflnode.consensus.state.tree import StateView
-from bflnode.node.commands.operations.report_text import print_report
+from bflnode.node.cli.testnets.report_text import print_report
 from bflnode.node.config.home import make_home
-from bflnode.node.state.journal import Journal
+from bflnode.node.journal import Journal
 from bflnode.node.testnets import homes as testnet_homes
 from bflnode.node.testnets.checks import Check, payout_fault, tokens_in, values_fault
 from bflnode.node.testnets.folder import load_testnet

@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from bflnode.fl.support.progress import RecordsToEncode
-from bflnode.node.commands.console import output
-from bflnode.node.commands.operations.progress import PlainView
+from bflnode.node.cli.console import output
+from bflnode.node.cli.testnets.progress import PlainView
 from bflnode.node.config.home import HomeError
 from bflnode.node.queries.reader import HomeReader, open_reader
 from bflnode.node.testnets import folder, processes, run

@@ -14,7 +14,7 @@ from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, load_shar
 from bflnode.fl.models.architectures import architecture
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.founding.sites import sites_in
+from bflnode.node.membership.founding.sites import sites_in
 from bflnode.node.testnets import homes
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.storage.blob_store import BlobStore

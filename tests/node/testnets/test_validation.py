@@ -10,8 +10,8 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import all_records
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError, read_seed
-from bflnode.node.founding.network_file import read_agreement
 from bflnode.node.keys.sealing import open_sealed
+from bflnode.node.membership.founding.network_file import read_agreement
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.storage.blob_store import BlobStore
 from tests.node.command_line import complaint, run

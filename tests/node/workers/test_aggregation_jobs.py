@@ -8,7 +8,7 @@ from bflnode.consensus.chain.specification import AggregationFunctionId, Similar
 from bflnode.fl.aggregate import robust
 from bflnode.fl.aggregate import strategies as rules
 from bflnode.fl.methods.paa import SIMILARITIES
-from bflnode.node.workers.aggregation_jobs import (
+from bflnode.node.workers.aggregation.job_planning import (
     AggregationFiles,
     aggregate_job,
     choice_name,
@@ -18,7 +18,7 @@ from bflnode.node.workers.aggregation_jobs import (
     rule_text,
     strategy_of,
 )
-from bflnode.node.workers.worker_jobs import rule_of
+from bflnode.node.workers.handlers import rule_of
 from tests.consensus.harness import Harness
 from tests.consensus.setups import SPECIFICATION
 

@@ -3,7 +3,7 @@
 import pytest
 
 from bflnode.fl.recipes.installation import RecipeError
-from bflnode.node.workers._causes import Cause, cause_in_worker
+from bflnode.node.workers.causes import Cause, cause_in_worker
 from tests.node.workers.test_recipe_seeds import biases_on_a_node, data  # noqa: F401 - a fixture
 
 

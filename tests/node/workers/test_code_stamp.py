@@ -8,9 +8,9 @@ import pytest
 
 from bflnode.node.workers import code_stamp as stamps
 from bflnode.node.workers.code_stamp import code_stamp
+from bflnode.node.workers.handle import WorkerError
 from bflnode.node.workers.launcher_client import LauncherClient
-from bflnode.node.workers.trainer import WorkerError
-from bflnode.node.workers.worker_start import worker_starter
+from bflnode.node.workers.start import worker_starter
 
 
 @pytest.fixture

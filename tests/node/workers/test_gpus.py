@@ -14,11 +14,11 @@ from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.recipes.runner.channel import Fault
 from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY, visible_gpus
 from bflnode.node.workers import gpus as gpus_module
-from bflnode.node.workers import trainer as trainer_module
+from bflnode.node.workers import handle as trainer_module
 from bflnode.node.workers.device_jobs import gpu_failure
 from bflnode.node.workers.gpus import Gpus
-from bflnode.node.workers.trainer import JobError, make_worker
-from bflnode.node.workers.worker_protocol import Noise, RefusalReason, TrainJob, WarmUpJob
+from bflnode.node.workers.handle import JobError, make_worker
+from bflnode.node.workers.jobs import Noise, RefusalReason, TrainJob, WarmUpJob
 from tests.simulated_gpu import CONDITIONS, Machine
 from tests.strict_gpu import NAME
 from tests.waiting import DEADLINE_S

@@ -25,11 +25,11 @@ from bflnode.fl.support import threads
 from bflnode.fl.tensors import parts
 from bflnode.fl.tensors.compression import DecodedModel, encoded
 from bflnode.fl.tensors.weights import parse, serialize
-from bflnode.node.workers import valuation_jobs
-from bflnode.node.workers.aggregation_jobs import triangle_among
+from bflnode.node.workers import shapley_jobs
+from bflnode.node.workers.aggregation.job_planning import triangle_among
+from bflnode.node.workers.handlers import rule_of, run_job
 from bflnode.node.workers.job_files import LARGE_BYTES, read_models, write_result
-from bflnode.node.workers.worker_jobs import rule_of, run_job
-from bflnode.node.workers.worker_protocol import (
+from bflnode.node.workers.jobs import (
     AggregateJob,
     Clip,
     CoalitionsJob,
@@ -245,7 +245,7 @@ def valuation(folder, model):
 
 def keep_nothing(monkeypatch):
     monkeypatch.setattr(coalitions, "KEPT_BYTES", 0)
-    monkeypatch.setattr(valuation_jobs, "KEPT_START_BYTES", 0)
+    monkeypatch.setattr(shapley_jobs, "KEPT_START_BYTES", 0)
 
 
 @pytest.mark.parametrize("is_compressed", [False, True])

@@ -15,12 +15,12 @@ import pytest
 from bflnode.fl.data.samples import save_shard
 from bflnode.fl.loaders.datasets import load_digits
 from bflnode.fl.models.architectures import architecture
+from bflnode.node.workers.handle import make_worker
+from bflnode.node.workers.jobs import TrainJob, WarmUpJob
 from bflnode.node.workers.launcher import LauncherError, StartProcess, listen, refuse_threads
 from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE, LauncherClient, start_launcher
 from bflnode.node.workers.launcher_messages import WORKER_ENTRY
-from bflnode.node.workers.trainer import make_worker
-from bflnode.node.workers.worker_protocol import TrainJob, WarmUpJob
-from bflnode.node.workers.worker_start import worker_starter
+from bflnode.node.workers.start import worker_starter
 from bflnode.storage.system_calls import pidfd_open
 from tests.containers import in_container
 from tests.fork_server import ForkServer, fork_launcher, fork_server, forking
@@ -114,9 +114,9 @@ def test_who_starts_a_node_with_low_priority_gets_trainers_of_that_priority(tmp_
 import os, sys, trio
 from contextlib import AsyncExitStack
 from pathlib import Path
-from bflnode.node.workers.trainer import make_trainer
-from bflnode.node.workers.worker_protocol import WarmUpJob
-from bflnode.node.workers.worker_start import worker_starter
+from bflnode.node.workers.handle import make_trainer
+from bflnode.node.workers.jobs import WarmUpJob
+from bflnode.node.workers.start import worker_starter
 async def main():
     async with AsyncExitStack() as stack:
         trainer = make_trainer(Path(sys.argv[1]), worker_starter(), stack)

@@ -7,8 +7,8 @@ from bflnode.fl.aggregate.coalitions import Coalitions
 from bflnode.fl.models.task_model import RecipeModel
 from bflnode.fl.recipes.learner import trial
 from bflnode.fl.recipes.validation import pack_arrays
+from bflnode.node.workers.jobs import RecipeRun
 from bflnode.node.workers.learners import ExternalLearner
-from bflnode.node.workers.worker_protocol import RecipeRun
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
 
 

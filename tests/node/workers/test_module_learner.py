@@ -16,8 +16,8 @@ from bflnode.fl.recipes.learner import describe, trial
 from bflnode.fl.tensors.compression import encoded
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.settings import SiteTraining
+from bflnode.node.workers.jobs import LookAhead, PersonalFiles, RecipeRun, TrainJob
 from bflnode.node.workers.learners import learner_for
-from bflnode.node.workers.worker_protocol import LookAhead, PersonalFiles, RecipeRun, TrainJob
 
 TRAINING = SiteTraining(has_prior=True, smooths_labels=True, personalises=True)
 NETWORK = architecture("mlp/1x8x8/10")

@@ -18,8 +18,8 @@ from bflnode.fl.train.local import measured_round
 from bflnode.fl.train.personalisation import MovingAverage
 from bflnode.fl.train.settings import TrainingOptions
 from bflnode.fl.train.site_round import SiteRound
-from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import LookAhead, PersonalFiles, PersonalJob, RecipeRun, TrainJob
+from bflnode.node.workers.handlers import run_job
+from bflnode.node.workers.jobs import LookAhead, PersonalFiles, PersonalJob, RecipeRun, TrainJob
 
 pytestmark = pytest.mark.slow
 

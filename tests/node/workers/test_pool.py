@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from bflnode.node.workers import pool
-from bflnode.node.workers.trainer import WorkerStatus
-from bflnode.node.workers.worker_protocol import CoalitionsJob, SumJob, TrainJob, WarmUpJob
+from bflnode.node.workers.handle import WorkerStatus
+from bflnode.node.workers.jobs import CoalitionsJob, SumJob, TrainJob, WarmUpJob
 
 
 class SleepingTrainer:

@@ -13,10 +13,10 @@ from bflnode.consensus.rounds.duties import OfferedModel
 from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes, save_shard
 from bflnode.fl.models.task_model import compressed_format, file_table, task_model
 from bflnode.fl.tensors.weights import InvalidWeights, parse, serialize, stored_counts
+from bflnode.node.workers.aggregation.schemes import RoundInputs, round_scheme
+from bflnode.node.workers.handlers import run_job
 from bflnode.node.workers.job_files import is_unchanged, read_counts, write_trained
-from bflnode.node.workers.round_schemes import RoundInputs, round_scheme
-from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import TrainJob
+from bflnode.node.workers.jobs import TrainJob
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.setups import SPECIFICATION
 

@@ -8,8 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.node.workers.process_messages import MAX_MESSAGE_BYTES, FrameReader, ProcessMessageError, ProcessMessages
-from bflnode.node.workers.worker_protocol import (
+from bflnode.node.workers.jobs import (
     JOB_RESULTS,
     WORKER_MESSAGES,
     EvaluateResult,
@@ -29,6 +28,7 @@ from bflnode.node.workers.worker_protocol import (
     UnsettledResult,
     WorkerMessage,
 )
+from bflnode.node.workers.process_messages import MAX_MESSAGE_BYTES, FrameReader, ProcessMessageError, ProcessMessages
 
 MESSAGES: list[WorkerMessage] = [
     Hello(42),

@@ -14,8 +14,8 @@ from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, trial
 from bflnode.fl.recipes.runner.generators import MT_WORDS, TORCH_STATE_OFFSET, seed_secretly
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.api.wait_types import job_text
+from bflnode.node.workers.jobs import RecipeRun, TrainJob
 from bflnode.node.workers.learners import ExternalLearner
-from bflnode.node.workers.worker_protocol import RecipeRun, TrainJob
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
 
 START = {"bias": np.zeros(10, np.float32), "weight": np.zeros((64, 10), np.float32)}
@@ -42,7 +42,7 @@ def biases_on_a_node(data, in_train, runs, report=lambda *_: None):
 
 
 def test_a_long_train_shows_its_elapsed_time(data, monkeypatch):
-    monkeypatch.setattr("bflnode.node.wait_notices.NOTICE_S", 0.01)
+    monkeypatch.setattr("bflnode.node.support.wait_notices.NOTICE_S", 0.01)
     monkeypatch.setattr("bflnode.node.workers.learners.ELAPSED_INTERVAL_S", 0.01)
     seen, texts = data.with_name("seen"), set()
 

@@ -12,7 +12,7 @@ from bflnode.fl.sums.trees.incremental import IncrementalOutputs
 from bflnode.fl.sums.trees.local import with_site_intercept
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.workers import scoring_jobs
-from bflnode.node.workers.worker_protocol import CompareJob
+from bflnode.node.workers.jobs import CompareJob
 from tests.fl.sums.trees.test_trees import fitted, schema_of, sites_of
 
 

@@ -14,15 +14,8 @@ from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.consensus.state.tables import SETTLED
 from bflnode.fl.sums.ring import SpoiltSumError
 from bflnode.node.audit.reexecution import AggregationAudit, FaultError
-from bflnode.node.workers.round_schemes import RoundInputs, WrongOutput, WrongSimilarity, round_scheme
-from bflnode.node.workers.worker_protocol import (
-    MatrixJob,
-    ProbeSamples,
-    ScreenResult,
-    SumResult,
-    UnsettledJob,
-    UpdateMatrixJob,
-)
+from bflnode.node.workers.aggregation.schemes import RoundInputs, WrongOutput, WrongSimilarity, round_scheme
+from bflnode.node.workers.jobs import MatrixJob, ProbeSamples, ScreenResult, SumResult, UnsettledJob, UpdateMatrixJob
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.setups import SPECIFICATION
 from tests.node.learning_chain import LearningChain

@@ -13,10 +13,10 @@ from bflnode.fl.scoring.label_check import MIN_SAMPLES, LabelCheck
 from bflnode.fl.serving import baseline
 from bflnode.fl.sums.newton.local import local_only
 from bflnode.fl.tensors.weights import serialize, table_of
-from bflnode.node.api.comparison_text import brief_verdict, verdict_text
-from bflnode.node.state.verdicts import final_verdict
+from bflnode.node.models.verdicts import final_verdict
+from bflnode.node.reports.comparison_text import brief_verdict, verdict_text
+from bflnode.node.workers.jobs import Candidate, JointModel, LabelJob, RecipeRun, SiteScoreJob
 from bflnode.node.workers.scoring_jobs import run_label_check, run_site_scores
-from bflnode.node.workers.worker_protocol import Candidate, JointModel, LabelJob, RecipeRun, SiteScoreJob
 from tests.fl.recipes.tiny import tiny_spec
 from tests.fl.serving.test_baseline import _few_iterations as _few_iterations
 from tests.fl.serving.test_baseline import rows_of

@@ -11,8 +11,8 @@ from bflnode.fl.sums.newton.engine import newton_engine
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.task import NEWTON, SumTask
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import CoalitionsJob, SumRound, ValuedClient
+from bflnode.node.workers.handlers import run_job
+from bflnode.node.workers.jobs import CoalitionsJob, SumRound, ValuedClient
 from tests.fl.sums.linear_data import sample, schema_of, sites_of, true_model
 
 

@@ -23,10 +23,10 @@ from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.local import evaluate, trainable
 from bflnode.fl.train.momentum import looked_ahead
-from bflnode.node.workers import trainer as trainer_module
+from bflnode.node.workers import handle as trainer_module
+from bflnode.node.workers.handle import JobError, WorkerError, WorkerHandle, WorkerProcess, make_worker
 from bflnode.node.workers.job_files import read_samples
-from bflnode.node.workers.trainer import JobError, WorkerError, WorkerHandle, WorkerProcess, make_worker
-from bflnode.node.workers.worker_protocol import (
+from bflnode.node.workers.jobs import (
     AggregateJob,
     AggregateResult,
     CoalitionsJob,
@@ -44,7 +44,7 @@ from bflnode.node.workers.worker_protocol import (
     WarmUpJob,
     WarmUpResult,
 )
-from bflnode.node.workers.worker_start import SpawnedWorker, worker_starter
+from bflnode.node.workers.start import SpawnedWorker, worker_starter
 from bflnode.storage.system_calls import pidfd_open
 from tests.fork_server import forking
 from tests.processes import is_alive
@@ -402,9 +402,9 @@ NODE = """
 import sys, trio
 from contextlib import AsyncExitStack
 from pathlib import Path
-from bflnode.node.workers.trainer import make_trainer
-from bflnode.node.workers.worker_protocol import TrainJob
-from bflnode.node.workers.worker_start import worker_starter
+from bflnode.node.workers.handle import make_trainer
+from bflnode.node.workers.jobs import TrainJob
+from bflnode.node.workers.start import worker_starter
 
 async def main(run_directory, *job):
     async with AsyncExitStack() as stack:
@@ -482,7 +482,7 @@ async def test_large_log_is_moved_aside(tmp_path: Path) -> None:
 
 
 def test_worker_without_a_node_says_so(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "bflnode.node.workers.worker", str(tmp_path / "nobody.sock")]
+    command = [sys.executable, "-m", "bflnode.node.workers.main", str(tmp_path / "nobody.sock")]
     completed = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S)
 
     assert completed.returncode == 1

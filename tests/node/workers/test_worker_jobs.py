@@ -11,8 +11,8 @@ from bflnode.fl.dp.accounting import CLIP
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.weights import parse
 from bflnode.fl.train.local import evaluate
-from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import Job, Noise, Result, TrainJob, TrainResult
+from bflnode.node.workers.handlers import run_job
+from bflnode.node.workers.jobs import Job, Noise, Result, TrainJob, TrainResult
 
 LINEAR = architecture("linear/1x1x400/2")
 SAMPLES = 200

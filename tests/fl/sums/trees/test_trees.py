@@ -27,7 +27,7 @@ from bflnode.fl.tables.encoding import fill_inputs
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.data.model_files import content_id, export_program, load_model, with_description
+from bflnode.node.models.model_files import content_id, export_program, load_model, with_description
 
 COLUMNS = (
     NumberColumn(name="age", centre=50, scale=10),

@@ -18,7 +18,7 @@ from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tables.views.roles import Roles, with_indicators, with_roles
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.data.model_files import content_id, export_program, with_description
+from bflnode.node.models.model_files import content_id, export_program, with_description
 from tests.fl.sums.trees.test_trees import encode, schema_of
 from tests.fl.sums.untidy import untidy_table
 from tests.fl.tables.tables import table_of

@@ -14,7 +14,7 @@ from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, Targ
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, ColumnMapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import Reading, Table
-from bflnode.node.data.mapping_file import add_to_mapping
+from bflnode.node.ingest.mapping_file import add_to_mapping
 from tests.fl.tables.tables import table_of
 
 SCHEMA = Schema(

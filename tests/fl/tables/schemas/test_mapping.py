@@ -7,7 +7,7 @@ import pytest
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.schemas.mapping import ColumnMapping, mapping_beside, parse_mapping
 from bflnode.fl.tables.values.table import Reading
-from bflnode.node.data.mapping_file import add_to_mapping
+from bflnode.node.ingest.mapping_file import add_to_mapping
 
 FILE = Path("site.toml")
 LINES = """

@@ -7,7 +7,7 @@ from bflnode.fl.tables.schemas.columns import SchemaError
 from bflnode.fl.tables.schemas.numeric_codes import unquoted_code_fault
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.fl.tables.views.roles import Roles, with_roles
-from bflnode.node.commands.console.recipe_settings import parse_assignment
+from bflnode.node.cli.console.recipe_settings import parse_assignment
 from bflnode.node.config.toml_file import TomlFileError, read_bytes
 from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.plans import plan_of

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.node.cli import bflnode
-from bflnode.node.commands.console.advice import HomeAdvice
+from bflnode.node.cli.console.advice import HomeAdvice
+from bflnode.node.cli.root import bflnode
 
 ADVICE = HomeAdvice(bflnode, {"BFLNODE_HOME": Path("my home")})
 

@@ -7,9 +7,9 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from bflnode.node.cli import bflnode
-from bflnode.node.commands.console.command_list import SectionedRoot
-from bflnode.node.commands.console.spellings import RenamedOption
+from bflnode.node.cli.console.command_list import SectionedRoot
+from bflnode.node.cli.console.spellings import RenamedOption
+from bflnode.node.cli.root import bflnode
 from tests.node.command_line import complaint, run
 
 

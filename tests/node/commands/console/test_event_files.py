@@ -10,7 +10,7 @@ from bflnode.client import read_runs
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import Hash
 from bflnode.node.config.home import Home
-from bflnode.node.state.journal import Journal
+from bflnode.node.journal import Journal
 from tests.consensus.harness import Harness
 from tests.node.command_line import complaint, run
 from tests.node.stored_homes import home_of

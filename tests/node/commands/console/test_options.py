@@ -8,8 +8,8 @@ from pathlib import Path
 import click
 import pytest
 
-from bflnode.node.cli import bflnode
-from bflnode.node.commands.console.options import CommandError, OwnPath, Root, require_free
+from bflnode.node.cli.console.options import CommandError, OwnPath, Root, require_free
+from bflnode.node.cli.root import bflnode
 from bflnode.node.config.home import Home, write_seed
 from tests.consensus.setups import ADMISSION
 from tests.node.command_line import complaint, run

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.node.commands.console import output
-from bflnode.node.commands.console.advice import HomeAdvice
-from bflnode.node.commands.console.options import FAILURE, Root, _outcome
-from bflnode.node.commands.console.output import facts, table
+from bflnode.node.cli.console import output
+from bflnode.node.cli.console.advice import HomeAdvice
+from bflnode.node.cli.console.options import FAILURE, Root, _outcome
+from bflnode.node.cli.console.output import facts, table
 from tests.screens import assert_fits
 
 HEADINGS = ("account id", "balance", "as seen")
@@ -160,7 +160,7 @@ def test_a_progress_bar_follows_a_second_pass(monkeypatch, capsys):
 @pytest.mark.parametrize("closed", ["stdout", "stderr"])
 def test_buffered_output_without_a_reader_ends_without_a_message(closed):
     program = (
-        "import click; from bflnode.node.commands.console.options import Root; root = Root(); "
+        "import click; from bflnode.node.cli.console.options import Root; root = Root(); "
         f"root.command('say')(lambda: click.echo('text', err={closed == 'stderr'})); root(['say'])"
     )
     reader, writer = os.pipe()

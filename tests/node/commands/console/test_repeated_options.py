@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import click
 import pytest
 
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 from tests.node.command_line import run
 
 

@@ -7,11 +7,11 @@ import pytest
 
 from bflnode.consensus.chain.transaction import TaskPublish, Transaction, Transfer
 from bflnode.node.api.errors import RpcError
-from bflnode.node.commands.console import sending
-from bflnode.node.commands.console.options import CommandError
+from bflnode.node.chain.unconfirmed import attempts_at, has_body, unconfirmed_payments
+from bflnode.node.cli.console import sending
+from bflnode.node.cli.console.options import CommandError
 from bflnode.node.config.home import make_home
 from bflnode.node.rpc.server import NOT_FOUND
-from bflnode.node.state.unconfirmed import attempts_at, has_body, unconfirmed_payments
 from tests.consensus.economy.contract_harness import ORDER, TERMS
 
 CHAIN, TRANSFER = "00" * 32, Transfer(bytes(32), 5)
@@ -49,7 +49,7 @@ class Node:
 def node(tmp_path, monkeypatch):
     """A node after a transfer that timed out."""
     made = Node(make_home(tmp_path / "home"))
-    monkeypatch.setattr("bflnode.node.operations.sending.POLL_S", 0)
+    monkeypatch.setattr("bflnode.node.actions.sending.POLL_S", 0)
     with monkeypatch.context() as patch:
         patch.setattr(sending, "WAIT_S", 0)
         with pytest.raises(CommandError, match="still pending"):

@@ -10,9 +10,9 @@ from click.testing import CliRunner
 
 from bflnode.node.api.client import fetch_model
 from bflnode.node.api.errors import UnreachableError
-from bflnode.node.commands.console.options import CommandError, Root
-from bflnode.node.commands.console.output import emit, facts
-from bflnode.node.commands.console.terminal import unfiltered
+from bflnode.node.cli.console.options import CommandError, Root
+from bflnode.node.cli.console.output import emit, facts
+from bflnode.node.cli.console.terminal import unfiltered
 from bflnode.node.logs import set_up_logging
 from bflnode.node.testnets.folder import free_ports
 from tests.node.command_line import run

@@ -5,7 +5,7 @@ import sys
 
 import click
 
-from bflnode.node.commands.console.terminal import filtered_output
+from bflnode.node.cli.console.terminal import filtered_output
 
 
 class Terminal(io.StringIO):

@@ -2,8 +2,8 @@ import json
 
 from click.testing import CliRunner
 
-from bflnode.node.cli import bflnode
-from bflnode.node.commands.console.options import CommandError
+from bflnode.node.cli.console.options import CommandError
+from bflnode.node.cli.root import bflnode
 from tests.fl.encoders.tiny import tiny_checkpoint, use_store
 
 

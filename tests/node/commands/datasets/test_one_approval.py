@@ -15,12 +15,12 @@ from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.encoders import fetching, installed_encoders
 from bflnode.fl.encoders.checkpoint import read_checkpoint
 from bflnode.fl.encoders.store import store_folder
-from bflnode.node.cli import bflnode
+from bflnode.node.actions import approval as _approval
+from bflnode.node.cli.root import bflnode
 from bflnode.node.config.home import Home
-from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.operations import _approval
+from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.privacy.ledger import Event
 from bflnode.node.testnets.folder import free_ports
 from tests.contrib.test_recipe_sandbox import skip_without_bubblewrap
 from tests.fl.encoders.tiny import install_tiny, tiny_checkpoint

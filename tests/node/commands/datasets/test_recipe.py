@@ -9,7 +9,7 @@ import pytest
 
 from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.fl.data.samples import DatasetError
-from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.ingest.recipes import RecipeStore
 from tests.consensus.economy.contract_harness import TERMS, network, publish
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
 from tests.node.command_line import complaint, read, run
@@ -99,7 +99,7 @@ def test_recipe_counts_the_samples_of_a_folder_dataset(store, folder, tmp_path, 
     (tmp_path / "scans").mkdir()
     shutil.copy(store.dataset_file("mine"), tmp_path / "scans" / "data.npz")
     read("data", "add", "scans", f"folder:{tmp_path}/scans")
-    monkeypatch.setattr("bflnode.node.wait_notices.NOTICE_S", 0.01)
+    monkeypatch.setattr("bflnode.node.support.wait_notices.NOTICE_S", 0.01)
     added = run("recipe", "add", folder, "--data", "scans", "--json")
     assert json.loads(added.stdout)["datasets"] == {"scans": 1438}
     assert "running it to count the samples; " in added.stderr

@@ -8,7 +8,7 @@ from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.config.home import HomeError
-from bflnode.node.privacy.owner.overview import pending_tasks
+from bflnode.node.owner.overview import pending_tasks
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.node.tasks.task_file import read_order

@@ -1,6 +1,6 @@
 """The output of `data check`."""
 
-from bflnode.node.commands.datasets.text_check import class_counts
+from bflnode.node.cli.datasets.text_check import class_counts
 
 
 def test_a_class_name_never_reads_as_part_of_its_count() -> None:

@@ -19,9 +19,9 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.loading import TableOptions, load_rows, load_table
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
-from bflnode.node.commands.datasets import _unlisted_values
-from bflnode.node.commands.operations.invitation import join_by_invitation
-from bflnode.node.commands.operations.new_home import JoinRequest
+from bflnode.node.cli.admin.invitation import join_by_invitation
+from bflnode.node.cli.admin.new_home import JoinRequest
+from bflnode.node.cli.datasets import unlisted_values
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.testnets.folder import free_ports
 from tests.consensus.economy.contract_harness import TERMS, network, publish
@@ -72,7 +72,7 @@ def test_the_flag_stores_the_answer_and_later_exports_ask_only_about_new_values(
 
 
 def test_a_terminal_is_asked(tmp_path, dictionary, home, monkeypatch):
-    monkeypatch.setattr(_unlisted_values, "has_terminal", lambda: True)
+    monkeypatch.setattr(unlisted_values, "has_terminal", lambda: True)
     path, fate = flights(tmp_path), '"other"' if "other" in dictionary.read_text() else "missing"
     for command, refused in ((("add", "flights", path, *home), 1), (("check", path), 4)):
         path.with_suffix(".toml").unlink(missing_ok=True)
@@ -123,7 +123,7 @@ def at_terminal(typed, *words):
 
 
 def test_a_column_without_any_listed_value_is_asked_about(tmp_path, dictionary, home, monkeypatch):
-    monkeypatch.setattr(_unlisted_values, "has_terminal", lambda: True)
+    monkeypatch.setattr(unlisted_values, "has_terminal", lambda: True)
     path = flights(tmp_path, "north south")
     add = ("data", "add", "flights", path, "--schema", dictionary, "--accept-unlisted", *home)
     assert run(*add, typed="\n\n\n").exit_code == 1
@@ -139,7 +139,7 @@ def test_a_column_without_any_listed_value_is_asked_about(tmp_path, dictionary, 
 @pytest.mark.parametrize("dictionary", [""], indirect=True)
 def test_answers_extend_a_stored_mapping_without_a_file_that_would_replace_it(tmp_path, dictionary, home, monkeypatch):
     read("data", "add", "flights", flights(tmp_path), "--schema", dictionary, "--accept-unlisted", *home)
-    monkeypatch.setattr(_unlisted_values, "has_terminal", lambda: True)
+    monkeypatch.setattr(unlisted_values, "has_terminal", lambda: True)
     path = flights(tmp_path, "ORD RDU Logan", "july")
 
     done = run("data", "add", "flights", path, "--force", *home, typed="n\nBoston\nbos\n")
@@ -162,7 +162,7 @@ def test_prediction_notes_only_values_that_were_not_accepted(tmp_path, rest, fat
 
 @pytest.mark.parametrize("dictionary", [""], indirect=True)
 def test_a_column_that_cannot_be_guessed_is_asked_for(tmp_path, dictionary, home, monkeypatch):
-    monkeypatch.setattr(_unlisted_values, "has_terminal", lambda: True)
+    monkeypatch.setattr(unlisted_values, "has_terminal", lambda: True)
     path = csv_of(tmp_path / "south.csv", v7=["Logan", "OHare"] * 20, hour=np.arange(40) / 4 + 8)
     path.with_suffix(".toml").unlink()
 
@@ -175,7 +175,7 @@ def test_a_column_that_cannot_be_guessed_is_asked_for(tmp_path, dictionary, home
 
 @pytest.mark.parametrize("dictionary", [""], indirect=True)
 def test_a_unit_that_cannot_be_guessed_is_asked_for(tmp_path, dictionary, home, monkeypatch):
-    monkeypatch.setattr(_unlisted_values, "has_terminal", lambda: True)
+    monkeypatch.setattr(unlisted_values, "has_terminal", lambda: True)
     path = csv_of(tmp_path / "south.csv", dest=["BOS", "ORD"] * 40, hour=(np.arange(80) / 8 + 8) * 60)
     path.with_suffix(".toml").unlink()
     add = ("data", "add", "flights", path, "--schema", dictionary, *home)
@@ -214,7 +214,7 @@ def founding_with_others(folder, dictionary):
 @pytest.mark.parametrize("is_asked", [pytest.param(False, marks=pytest.mark.release), True])
 @pytest.mark.parametrize("dictionary", [""], indirect=True)
 def test_a_new_home_asks_and_keeps_the_answer(tmp_path, dictionary, monkeypatch, command, is_asked):
-    monkeypatch.setattr(_unlisted_values, "has_terminal", lambda: is_asked)
+    monkeypatch.setattr(unlisted_values, "has_terminal", lambda: is_asked)
     home = ("--home", tmp_path / "south")
     making = (*command(tmp_path, dictionary), "--data", flights(tmp_path), *home)
     refused = run(*making, typed="n\n\n\n\n")

@@ -6,12 +6,12 @@ import click
 import pytest
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.commands.datasets.data_policy import changed_policy
+from bflnode.node.chain.decision_file import read_decision
+from bflnode.node.chain.recovery import why_silent
+from bflnode.node.cli.datasets.data_policy import changed_policy
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, write_seed
-from bflnode.node.signing.rotation import next_key_file
-from bflnode.node.state.decision_file import read_decision
-from bflnode.node.state.recovery import why_silent
+from bflnode.node.signer.rotation import next_key_file
 from bflnode.storage.signer_wal import SignerWal
 from tests.consensus.deciding import replace_key
 from tests.consensus.harness import Harness, opened

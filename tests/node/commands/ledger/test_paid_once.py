@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.node.commands.ledger import sent_decision
+from bflnode.node.cli.chain import sent_decision
 from tests.consensus.setups import make_keys
 from tests.node.command_line import read, run
 from tests.node.nodes import small_network

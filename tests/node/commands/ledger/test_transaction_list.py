@@ -8,7 +8,7 @@ from bflnode.consensus.chain.transaction import Action, ActionKind, TaskPublish
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.node.audit import account_history
-from bflnode.node.commands.ledger import transaction_list
+from bflnode.node.cli.chain import transaction_list
 from bflnode.node.queries import transactions
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.deciding import decision, grant

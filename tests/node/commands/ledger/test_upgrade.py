@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, EditionRules
-from bflnode.node.commands.ledger.upgrade import _weigh
+from bflnode.node.cli.chain.upgrade import _weigh
 from bflnode.node.config.home import Home
-from bflnode.node.state.upgrades import corrections, put_together, read_approval
+from bflnode.node.membership.decisions.upgrades import corrections, put_together, read_approval
 from bflnode.node.testnets.homes import add_node
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import small_network

@@ -8,12 +8,12 @@ from types import SimpleNamespace
 import pytest
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node import program
+from bflnode.node.cli import __main__
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.formatting import SHORT_ID
-from bflnode.node.invitations.invitation import Invitation
+from bflnode.node.membership.invitations.invitation import Invitation
+from bflnode.node.support.formatting import SHORT_ID
 from tests.consensus.harness import Harness
 from tests.node.command_line import complaint, run
 from tests.node.stored_homes import home_with
@@ -93,7 +93,7 @@ def test_ctrl_c_while_the_program_loads_is_no_traceback(
 
     monkeypatch.setitem(sys.modules, "bflnode.node.cli", Interrupted())  # type: ignore[arg-type]  # for a module
     with pytest.raises(SystemExit, match="130"):
-        program.main()
+        __main__.main()
     assert capsys.readouterr().err == "bflnode: interrupted\n"
 
 

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bflnode.node.api.errors import ParameterError
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 from bflnode.node.config.home import Home
 from bflnode.node.rpc.methods import RpcMethods
 from tests.node.networks import eventually

@@ -4,7 +4,7 @@ import pytest
 
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.lightclient.proof_file import ProofFile
-from bflnode.node.commands.proofs.proof_report import refusal_text
+from bflnode.node.cli.proofs.proof_report import refusal_text
 
 
 @pytest.mark.parametrize(("fields", "advice"), [(("m", 1, b"", 7), "newer version"), (("m", 1), "may be damaged")])

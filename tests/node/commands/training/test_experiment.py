@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bflnode.node.cli import bflnode
-from bflnode.node.commands.console.options import INTERRUPTED, CommandError
+from bflnode.node.cli.console.options import INTERRUPTED, CommandError
+from bflnode.node.cli.root import bflnode
 from bflnode.node.experiments import run as experiment_run
 from bflnode.node.experiments.file import ExperimentError
 

@@ -14,7 +14,7 @@ from bflnode.consensus.chain.terms import task_files, terms_in_force
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import derivation
-from bflnode.node.commands.training import tasks
+from bflnode.node.cli.training import tasks
 from bflnode.node.config.home import Home
 from tests.node.command_line import complaint, read, run
 from tests.node.testnets.auto.trials import created, task_of

@@ -11,9 +11,9 @@ import bflnode
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.api.site_model_types import NextStep
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.models.next_step import _publish_command
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.state.next_step import _publish_command
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.privacy.ledger import Event
 from tests.node.command_line import read
 from tests.node.nodes import by_command, running, small_network, until_done
 

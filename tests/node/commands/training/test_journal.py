@@ -7,8 +7,8 @@ import pytest
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.node.config.home import Home
-from bflnode.node.state.journal import Journal
-from bflnode.node.state.served_task import write_choice
+from bflnode.node.journal import Journal
+from bflnode.node.models.served_task import write_choice
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
 from tests.node.command_line import complaint, read, run
 from tests.node.stored_homes import home_of

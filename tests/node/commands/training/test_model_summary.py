@@ -2,7 +2,7 @@
 
 import pytest
 
-from bflnode.node.commands.training.model_summary import print_summary
+from bflnode.node.cli.training.model_summary import print_summary
 
 
 @pytest.mark.parametrize(

@@ -10,10 +10,10 @@ import pytest
 
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.node.config.home import Home
-from bflnode.node.data.model_files import checked_model, content_id
-from bflnode.node.data.model_identity import identity_headers, identity_text
-from bflnode.node.state.privacy_ledger import Approval, Event, LedgerEntry
-from bflnode.node.state.served_task import write_choice
+from bflnode.node.models.model_files import checked_model, content_id
+from bflnode.node.models.model_identity import identity_headers, identity_text
+from bflnode.node.models.served_task import write_choice
+from bflnode.node.privacy.ledger import Approval, Event, LedgerEntry
 from tests.node.command_line import complaint, read, run
 from tests.node.learning_chain import ARCHITECTURE
 from tests.node.rpc.test_server import running

@@ -8,7 +8,7 @@ import pytest
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.data.model_files import content_id, with_description
+from bflnode.node.models.model_files import content_id, with_description
 from tests.fl.sums.linear_data import schema_of, true_model
 from tests.node.command_line import run
 

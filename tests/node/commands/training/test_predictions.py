@@ -22,9 +22,9 @@ from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.data import model_files
-from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.operations.local_models import text_column
+from bflnode.node.actions.prediction.local_models import text_column
+from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.models import model_files
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.studies.repeats.identity import with_contents
 from bflnode.node.studies.training import _has_model

@@ -9,9 +9,9 @@ import pytest
 
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
-from bflnode.node.commands.training.publish_settings import publish_settings
+from bflnode.node.actions.publishing.quote import plan_text
+from bflnode.node.cli.training.publish_settings import publish_settings
 from bflnode.node.config.home import Home
-from bflnode.node.operations.quote import plan_text
 from bflnode.node.tasks.builder import TaskSettingsError
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
 from tests.node.command_line import complaint, read, run
@@ -127,7 +127,7 @@ async def test_a_resumed_publication_of_a_task_that_has_ended_advises_no_approva
     publish = ("task", "publish", "--set", "outcome=died", "--set", "rounds=1", "--name", "risk", "--approve", "--yes")
     async with running([home], p2p={"port": 0}) as [node]:
         with monkeypatch.context() as patch:
-            patch.setattr("bflnode.node.commands.console.sending.WAIT_S", 0)
+            patch.setattr("bflnode.node.cli.console.sending.WAIT_S", 0)
             assert "still pending" in (await by_command(node, *publish)).stderr
         await eventually(lambda: len(all_tasks(node.chain.tree)) == 2)
         assert (await by_command(node, "task", "cancel", "risk", "--yes")).exit_code == 0

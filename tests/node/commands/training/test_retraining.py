@@ -14,8 +14,8 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.models.architectures import architecture
-from bflnode.node.commands.datasets import approval
-from bflnode.node.commands.training import tasks
+from bflnode.node.cli.datasets import approval
+from bflnode.node.cli.training import tasks
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings

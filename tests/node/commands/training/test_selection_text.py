@@ -7,7 +7,7 @@ import pytest
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.lightclient.proof_file import describe_result
 from bflnode.node.api.selection_types import NO_REPORTS, selection_facts
-from bflnode.node.commands.operations.report_text import print_report
+from bflnode.node.cli.testnets.report_text import print_report
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.selection import best_text, selection_json
 from tests.consensus.economy.contract_harness import REQUESTER

@@ -110,7 +110,7 @@ def test_show_says_what_the_chain_keeps_while_a_published_task_runs(tmp_path: Pa
 
 
 def test_show_counts_the_participants_that_it_leaves_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bflnode.node.commands.console.task_report.MAX_SHOWN_PARTICIPANTS", 1)
+    monkeypatch.setattr("bflnode.node.cli.console.task_report.MAX_SHOWN_PARTICIPANTS", 1)
     show = ("task", "show", "order", "--home", requesters_home(tmp_path, ordered()).root)
     summary, full = run(*show).stdout, run(*show, "--full").stdout
     assert (summary.count(" active"), full.count(" active")) == (1, 3)

@@ -37,8 +37,8 @@ from multiaddr import Multiaddr
 
 from bflnode.node.p2p.adapters.libp2p_repairs import GuardedHost, HostSettings, ServiceManager, build_host
 from bflnode.node.p2p.network import Network
+from bflnode.node.p2p.transport.connection_gater import ConnectionGater
 from bflnode.node.p2p.transport.failures import LIBRARY_FAILURES
-from bflnode.node.p2p.transport.gate import ConnectionGater
 from bflnode.node.p2p.transport.libp2p_streams import read_exactly, write_fully
 from bflnode.node.p2p.transport.yamux import DATA, YamuxConnection, YamuxStream
 from tests.node.networks import TOPIC, eventually, pair

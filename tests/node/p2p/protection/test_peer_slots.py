@@ -14,7 +14,7 @@ from bflnode.node.p2p.network import RESERVED_SOCKETS, PeerId, TransportError
 from bflnode.node.p2p.notices import MAX_NOTICES
 from bflnode.node.p2p.protection import peer_slots as limits
 from bflnode.node.p2p.protection.peer_slots import PeerPriority, PeerSlots, Placement
-from bflnode.node.p2p.transport.gate import ConnectionGater
+from bflnode.node.p2p.transport.connection_gater import ConnectionGater
 from bflnode.node.p2p.transport.streams import PeerSession, Traffic
 from bflnode.node.runtime.node import Node
 from tests.node.networks import address_and_id, echo_works, eventually, networks

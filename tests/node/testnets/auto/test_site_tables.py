@@ -9,7 +9,7 @@ import pytest
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.support.progress import silent
-from bflnode.node.founding.sites import SiteNetworkOptions, agreed_by, sites_in
+from bflnode.node.membership.founding.sites import SiteNetworkOptions, agreed_by, sites_in
 from bflnode.node.testnets.auto.advice import trial_advice
 from bflnode.node.testnets.folder import TestnetOptions as Options
 from tests.node.testnets.auto.test_advice import report_of

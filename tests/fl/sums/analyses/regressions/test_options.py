@@ -11,8 +11,8 @@ from bflnode.fl.analyses.likelihoods import Likelihood
 from bflnode.fl.analyses.state import State
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.checks.changes import REPEATED
-from bflnode.node.operations.errors import OperationError
-from bflnode.node.operations.propensity import with_propensity_models
+from bflnode.node.actions.errors import OperationError
+from bflnode.node.actions.publishing.propensity import with_propensity_models
 from bflnode.node.tasks.plans import plan_of
 from bflnode.node.tasks.task_file import TaskSettings
 from tests.fl.sums.analyses.clinical import PlannedStudy, read

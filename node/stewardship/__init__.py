@@ -1,1 +1,0 @@
-"""The owner's reviews and actions, shared by the commands and the dashboard. It neither prints nor prompts."""

@@ -1,0 +1,1 @@
+"""State the package's job."""

@@ -8,7 +8,7 @@ from collections import Counter
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.fl.sums.analyses import untidy_study as study
+from tests.fl.analyses import untidy_study as study
 from tests.fl.sums.untidy import untidy_table
 
 STORED_SEEDS = range(6)

@@ -1,6 +1,6 @@
 """The Python API reference lists exactly the public names, and its examples run.
 
-The example that loads a node's model runs in tests/node/data/test_model_files.py.
+The example that loads a node's model runs in tests/node/models/test_model_files.py.
 """
 
 import importlib

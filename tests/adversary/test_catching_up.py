@@ -12,7 +12,7 @@ from bflnode.storage.chain_store import ChainStore
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, until
 from tests.node.strangers import stranger_of
-from tests.node.sync.test_synchroniser import (
+from tests.node.sync.test_block_sync import (
     BLOCKS_MADE,
     Network,
     Teller,

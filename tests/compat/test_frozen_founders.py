@@ -11,8 +11,8 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.ledger import Event
 from bflnode.node.testnets import folder as testnets
 from tests.node.command_line import complaint, read, run
-from tests.node.founding.founders import TABLES
-from tests.node.founding.test_joining import FOUNDERS
+from tests.node.membership.founding.founders import TABLES
+from tests.node.membership.founding.test_joining import FOUNDERS
 from tests.waiting import eventually
 
 from .answers import answer_changes, describe_outputs

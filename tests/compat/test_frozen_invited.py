@@ -18,7 +18,7 @@ from bflnode.node.config.settings import load_configuration
 from bflnode.node.membership.invitations.invitation import Invitation
 from bflnode.studies import connect
 from tests.node.command_line import read
-from tests.node.invitations.test_joining import approve, codes, command, join, until_decided
+from tests.node.membership.invitations.test_joining import approve, codes, command, join, until_decided
 from tests.node.networks import eventually
 from tests.node.nodes import running
 from tests.ready_python import RECIPE_IMPORTS, ready_python

@@ -7,7 +7,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.owner import privacy_faults
 from bflnode.node.testnets.folder import load_testnet
 from tests.node.command_line import run
-from tests.node.invitations.test_joining import IDLE, command
+from tests.node.membership.invitations.test_joining import IDLE, command
 from tests.node.networks import eventually
 from tests.node.nodes import running
 

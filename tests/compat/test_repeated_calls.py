@@ -21,8 +21,8 @@ from bflnode.node.studies import training_request
 from bflnode.studies import PublicationError, connect
 from tests.node.command_line import read
 from tests.node.paying import published
+from tests.node.studies.capture.test_recipe_source import notebook
 from tests.node.studies.test_paid_once import with_four_sites
-from tests.node.studies.test_recipe_source import notebook
 from tests.waiting import eventually
 
 from .archives import awake, unpack

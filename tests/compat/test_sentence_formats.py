@@ -39,7 +39,7 @@ from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.testnets.trial_summary import is_class_count
 from bflnode.node.workers.learners import _StepCounter
 from tests.consensus.economy.contract_harness import TERMS, ordered
-from tests.consensus.rounds.test_screening import FOUR, play
+from tests.consensus.rounds.screening.test_verdicts import FOUR, play
 
 TASK, MODEL, APPLIED = "2" * 64, "3" * 64, "1" * 64
 

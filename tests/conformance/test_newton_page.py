@@ -20,7 +20,7 @@ from bflnode.fl.sums.screening import measure
 from bflnode.fl.sums.task import NEWTON, SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
-from tests.fl.sums import test_screen as screen
+from tests.fl.sums import test_screening as screen
 
 from .screened_sums import PAGE, halving_sum, page_measurement
 

@@ -33,12 +33,12 @@ from bflnode.fl.sums.secure_fedavg import MeanOfUpdates
 from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.node.workers.aggregation.schemes import check_vector
 from tests.consensus.economy import contract_harness as contracts
-from tests.consensus.economy.test_valuation import ANNA, BEN, CARA, DAN, RESERVED, Chain
+from tests.consensus.economy.test_shapley_phases import ANNA, BEN, CARA, DAN, RESERVED, Chain
 from tests.consensus.harness import opened
-from tests.consensus.rounds import test_sum_bounds as bounds
 from tests.consensus.rounds import test_sums as sums
+from tests.consensus.rounds.screening import test_sum_bounds as bounds
 from tests.fl.sums import linear_data
-from tests.fl.sums import test_screen as screen
+from tests.fl.sums import test_screening as screen
 
 from .screened_sums import PAGE, page_measurement
 from .test_newton_page import page_sensitivity, page_share

@@ -8,9 +8,9 @@ import pytest
 
 from bflnode.node.config.home import Home
 from tests.e2e.network import DEADLINE_S, checks, command
-from tests.fl.sums.analyses.sites import patients, values_of
+from tests.fl.analyses.sites import patients, values_of
 from tests.node.command_line import read, run
-from tests.node.pages.test_site import HOSTILE, visitor
+from tests.node.dashboard.test_public_pages import HOSTILE, visitor
 
 SITES = ("east", "north", "south")
 

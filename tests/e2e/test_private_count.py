@@ -7,7 +7,7 @@ from pathlib import Path
 from bflnode.node.config.home import Home
 from tests.e2e.network import checks, run_program
 from tests.node.command_line import run
-from tests.node.pages.test_site import visitor
+from tests.node.dashboard.test_public_pages import visitor
 
 NETWORK = """
 epsilon = 4

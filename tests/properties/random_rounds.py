@@ -34,7 +34,7 @@ from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.consensus.state.tables import TASKS
 from tests.consensus.economy.contract_harness import TERMS, VALUED_TERMS
 from tests.consensus.harness import Harness, bits, blob, similarity
-from tests.consensus.rounds.test_sum_bounds import HUGE, POSSIBLE
+from tests.consensus.rounds.screening.test_sum_bounds import HUGE, POSSIBLE
 from tests.consensus.setups import SPECIFICATION
 
 USUAL_NORM, USUAL_AGREEMENT = 10**6, 7_000

@@ -15,7 +15,7 @@ from bflnode.consensus.rounds.screening.verdicts import screen_updates
 from bflnode.fl.engines import engine_for
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.screening import measure
-from tests.consensus.rounds import test_sum_bounds as ledger
+from tests.consensus.rounds.screening import test_sum_bounds as ledger
 
 from .inputs import integers, uneven
 from .screening import _sketch, _verdicts

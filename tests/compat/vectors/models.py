@@ -37,7 +37,7 @@ from bflnode.fl.tensors.weights import CLASS_COUNTS, DType, TensorSpec, TensorTa
 from bflnode.node.workers import jobs as jobs
 from bflnode.node.workers.handlers import run_job
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
-from tests.consensus.rounds.test_selection import in_edition, metrics, play, play_history
+from tests.consensus.rounds.test_model_selection import in_edition, metrics, play, play_history
 from tests.fl.recipes.modules import module_recipe
 
 from .bounds import median_clip, pay_of_screened_sums, sum_limits, sum_measurements

@@ -11,13 +11,13 @@ from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.sums.engine import RoundResult, RoundStart
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import CLASS_MEANS, SumTask
-from tests.fl.sums.analyses import untidy_study as untidy
-from tests.fl.sums.analyses.clinical import PlannedStudy, read
-from tests.fl.sums.analyses.imputed import ImputedStudy
-from tests.fl.sums.analyses.sites import Study, patients
+from tests.fl.analyses import untidy_study as untidy
+from tests.fl.analyses.clinical import PlannedStudy, read
+from tests.fl.analyses.imputed import ImputedStudy
+from tests.fl.analyses.private import test_private_analyses as private
+from tests.fl.analyses.sites import Study, patients
+from tests.fl.sums.class_means.test_class_means import CLASSES, DIMENSION, embeddings, site
 from tests.fl.sums.gam import tables as gam
-from tests.fl.sums.heads.test_class_means import CLASSES, DIMENSION, embeddings, site
-from tests.fl.sums.private import test_private_analyses as private
 from tests.fl.sums.untidy import untidy_table
 
 MODELS = {

@@ -10,7 +10,7 @@ from unittest.mock import patch
 from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.rounds.clustering.cluster_count import cluster_history
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
-from tests.consensus.rounds import test_group_bases, test_kept_clusters
+from tests.consensus.rounds.clustering import test_base_models, test_kept_clusters
 
 SITES = 6
 """The first four are validators, so some centroids cannot enter the queue."""
@@ -51,8 +51,8 @@ def queue_and_pay(_folder: Path, edition: int = 7) -> Iterator[bytes]:
 def group_bases(_folder: Path) -> Iterator[bytes]:
     """Each round's groups, base models and balances in edition 9, while sites are absent, return or stay alone."""
     for history in map(str.split, GROUP_HISTORIES):
-        with patch.object(test_group_bases, "network", partial(network, edition=9)):
-            sites = test_group_bases.Sites(history[0], replace(TERMS, adapts_clusters=True, has_group_models=True))
+        with patch.object(test_base_models, "network", partial(network, edition=9)):
+            sites = test_base_models.Sites(history[0], replace(TERMS, adapts_clusters=True, has_group_models=True))
         rounds = []
         for kinds in history:
             labels = sites.play(kinds)
@@ -77,7 +77,7 @@ def stable_groups(_folder: Path) -> Iterator[bytes]:
     for history in map(str.split, STABLE_HISTORIES):
         histograms = {actor: (100, 0) for actor, kind in enumerate(history[0]) if kind == "o"}
         harness, rounds = network(actors=8, edition=10), []
-        sites = test_group_bases.Sites(history[0], histograms=histograms, harness=harness, clients_min=2)
+        sites = test_base_models.Sites(history[0], histograms=histograms, harness=harness, clients_min=2)
         for number, (kinds, following) in enumerate(zip(history, [*history[1:], ""], strict=True), start=1):
             for actor, kind in enumerate(following):
                 if kind != "-" and harness.round.position_of(harness.account(actor)) is None:

@@ -13,7 +13,7 @@ from bflnode.consensus.rounds.clustering.cluster_count import choose_clusters
 from bflnode.consensus.rounds.screening.verdicts import screen_updates
 from bflnode.consensus.state.task_tables import ClusterHistory
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
-from tests.consensus.rounds.test_opposition import play
+from tests.consensus.rounds.screening.test_opposition import play
 
 from .inputs import integers
 

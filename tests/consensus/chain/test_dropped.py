@@ -3,7 +3,7 @@
 from bflnode.consensus.chain.task import is_dropped
 from bflnode.consensus.state.workspace import EventKind
 from tests.consensus.economy.contract_harness import TERMS, ordered
-from tests.consensus.rounds.test_screening import FAULTY, FOUR, play
+from tests.consensus.rounds.screening.test_verdicts import FAULTY, FOUR, play
 
 
 def test_three_misses_drop_a_site_and_leaving_does_not():

@@ -10,8 +10,8 @@ from bflnode.fl.analyses.design import Design
 from bflnode.fl.analyses.rows import Selection
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.formulas.terms import Factor, PlanError
+from tests.fl.analyses.sites import Study, values_of
 from tests.fl.formulas.tables import FOLDER, planned_task, read_table, shard_of
-from tests.fl.sums.analyses.sites import Study, values_of
 
 CASES = {case["formula"]: case for case in json.loads((FOLDER / "references.json").read_text())}
 LINEAR = {"analysis": "linear", "outcome": "y", "site_effects": "none"}

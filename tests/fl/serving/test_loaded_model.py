@@ -27,7 +27,7 @@ from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.models.model_files import content_id, with_description
-from tests.fl.serving.test_export import module_of
+from tests.fl.serving.export.test_graphs import module_of
 from tests.node.command_line import complaint, read, run
 
 COLUMNS = (

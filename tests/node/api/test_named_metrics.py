@@ -19,11 +19,11 @@ from bflnode.node.reports.site_model_text import score_headings
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import PublicMethods
 from tests.consensus.economy.contract_harness import VALUED_TERMS, accept, cancel
+from tests.node.cli.console.test_event_files import shown
 from tests.node.command_line import read, run
-from tests.node.commands.console.test_event_files import shown
+from tests.node.dashboard.test_public_pages import visitor
 from tests.node.manifest_homes import published, requester_home
 from tests.node.nodes import opened
-from tests.node.pages.test_site import visitor
 
 RECIPE = RecipeSpec(name="unet", digest="ab" * 32, tensors=(TensorSpec("w", DType.F32, (2,)),))
 MANIFEST = TaskManifest(recipe=RECIPE)

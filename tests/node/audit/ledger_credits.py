@@ -16,7 +16,7 @@ from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
 from bflnode.consensus.state.workspace import Workspace
 from tests.consensus.deciding import decision, grant, member, new_actor, removal
 from tests.consensus.economy.contract_harness import ORDER, TERMS, VALUED_TERMS, network
-from tests.consensus.rounds.test_selection import commit, report, reveal
+from tests.consensus.rounds.test_model_selection import commit, report, reveal
 
 PRICE = TOKEN // 10
 WAIT_MS = 10_000

@@ -27,9 +27,9 @@ from tests.consensus.economy.contract_harness import (
     publish,
     value_answers,
 )
-from tests.consensus.rounds.test_screening import FAULTY, FOUR, play
+from tests.consensus.rounds.screening.test_verdicts import FAULTY, FOUR, play
 from tests.node.command_line import complaint, read, run
-from tests.node.pages.test_site import visitor
+from tests.node.dashboard.test_public_pages import visitor
 from tests.node.stored_homes import home_of
 from tests.screens import one_screen
 

@@ -26,7 +26,7 @@ from bflnode.node.p2p.protection.bans import Ban, Bans
 from bflnode.node.tasks.task_file import read_order
 from bflnode.node.testnets.folder import load_testnet
 from tests.node.drivers import genesis_of
-from tests.node.founding.founders import NETWORK, SCHEMA, member
+from tests.node.membership.founding.founders import NETWORK, SCHEMA, member
 from tests.saved_texts import saved
 
 KEY = SecretKey.from_seed(bytes(range(32)))

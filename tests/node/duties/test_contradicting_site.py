@@ -7,8 +7,8 @@ from bflnode.node.owner.approvals import load_gate
 from bflnode.node.owner.risk_list import task_risks
 from bflnode.node.privacy.disclosure.consent import SITE_COUNT
 from bflnode.node.queries.reader import open_reader
-from tests.node.data.test_bad_export import patients, reversed_outcome, write
 from tests.node.duties.test_sum_findings import OUTSIDER, ended, said
+from tests.node.ingest.test_bad_export import patients, reversed_outcome, write
 from tests.node.nodes import opened
 from tests.node.testnets.auto.trials import created
 from tests.reliability.alerts import get

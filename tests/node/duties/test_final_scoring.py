@@ -37,9 +37,9 @@ from bflnode.node.rpc.server import encoded
 from bflnode.node.studies.training_tables import final_table
 from tests.answer_types import faults
 from tests.node.command_line import read, run
+from tests.node.dashboard.test_public_pages import visitor
 from tests.node.networks import eventually
 from tests.node.nodes import running, until_done, until_finished
-from tests.node.pages.test_site import visitor
 from tests.node.rpc.test_public_fields import ANSWERS, withheld_values
 from tests.ready_python import ready_python
 from tests.screens import one_screen

@@ -24,7 +24,7 @@ from bflnode.node.duties.client import training_job
 from bflnode.node.models.stored_models import stored_models
 from bflnode.node.reports.site_model_text import is_shared_model_unfit
 from bflnode.node.workers.jobs import TrainJob
-from tests.fl.serving.test_export import run_onnx
+from tests.fl.serving.export.test_graphs import run_onnx
 from tests.node.command_line import read, run
 from tests.node.duties.test_final_scoring import scored
 from tests.node.networks import eventually

@@ -17,8 +17,8 @@ from bflnode.node.reports.site_model_text import previous_text, previous_warning
 from bflnode.node.studies.training_tables import final_table
 from bflnode.node.testnets.folder import free_ports
 from tests.node.command_line import read, run
+from tests.node.dashboard.test_public_pages import visitor
 from tests.node.nodes import by_command, running, until_done
-from tests.node.pages.test_site import visitor
 
 from .test_final_scoring import scored
 

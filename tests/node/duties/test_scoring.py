@@ -30,9 +30,9 @@ from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.harness import blob
 from tests.consensus.rounds.test_sums import ALL, SHAPE, aggregate, release, terms, vote
-from tests.fl.serving.test_export import run_torch
+from tests.fl.serving.export.test_graphs import run_torch
 from tests.node.command_line import complaint, read, run
-from tests.node.pages.test_site import visitor
+from tests.node.dashboard.test_public_pages import visitor
 from tests.node.stored_homes import home_of
 
 pytestmark = pytest.mark.usefixtures("cached_baselines")

@@ -6,9 +6,9 @@ import pytest
 
 from bflnode.fl.data.splitting import all_records
 from bflnode.node.config.home import Home
+from tests.node.owner.test_inheritance import COLUMNS, Owner, people, schema
 
 from . import test_withdrawing
-from .test_inheritance import COLUMNS, Owner, people, schema
 from .test_withdrawing import DICTIONARY, UNIT, is_usable, sizes, withdrawn
 
 template, owner = test_withdrawing.template, test_withdrawing.owner

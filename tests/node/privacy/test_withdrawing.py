@@ -44,10 +44,10 @@ from bflnode.node.workers.jobs import PersonalFiles
 from bflnode.storage import durable
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import complaint, read, run
+from tests.node.owner.test_inheritance import COLUMNS, Owner, people, schema
 from tests.simulation.masking_world import ROWS, SCHEMA, World
 
 from .sites import founded, patients
-from .test_inheritance import COLUMNS, Owner, people, schema
 
 UNIT = ("--unit", "code")
 DICTIONARY = Schema.from_document({"version": 2, "columns": {name: {} for name in ("age", "pulse", "ill")}})

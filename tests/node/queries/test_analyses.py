@@ -22,9 +22,9 @@ from bflnode.storage.blob_store import BlobStore
 from bflnode.studies import connect
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
 from tests.consensus.rounds.test_sums import ALL, SHAPE, aggregate, release, settle, terms, vote
-from tests.fl.sums.analyses.sites import Study, patients
+from tests.fl.analyses.sites import Study, patients
 from tests.node.command_line import complaint, read, run
-from tests.node.pages.test_site import HOSTILE, visitor
+from tests.node.dashboard.test_public_pages import HOSTILE, visitor
 from tests.node.stored_homes import home_of
 
 COLUMNS, DIED, SITE, DAYS = patients()

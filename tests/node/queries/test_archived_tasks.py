@@ -31,10 +31,10 @@ from tests.consensus.deciding import replace_key
 from tests.consensus.economy.contract_harness import REQUESTER, network
 from tests.consensus.harness import blob
 from tests.consensus.old_tasks import archive_all, begin, masked_round, push_out, upgrade, with_history
-from tests.consensus.rounds import test_selection as selection
+from tests.consensus.rounds import test_model_selection as selection
 from tests.consensus.rounds import test_sums as sums
 from tests.node.command_line import read, run
-from tests.node.pages.test_site import visitor
+from tests.node.dashboard.test_public_pages import visitor
 from tests.node.stored_homes import home_of, home_with, store_chain
 
 OLD = range(1, 7)

@@ -21,7 +21,7 @@ from bflnode.node.tasks.task_file import parse_settings
 from tests.consensus.deciding import decision, member, new_actor
 from tests.consensus.economy.contract_harness import accept, network, ordered, publish
 from tests.node.command_line import read, run
-from tests.node.pages.test_analysis_files import analysis, rows
+from tests.node.dashboard.test_analysis_files import analysis, rows
 from tests.node.stored_homes import home_of
 from tests.node.tasks.test_sums import table
 

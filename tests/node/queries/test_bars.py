@@ -17,7 +17,7 @@ from bflnode.node.journal import Journal
 from bflnode.node.runtime.health.round_log import RoundLog
 from tests.consensus.economy.contract_harness import VALUED_TERMS, accept, network, publish
 from tests.node.command_line import read, run
-from tests.node.pages.test_site import visitor
+from tests.node.dashboard.test_public_pages import visitor
 
 from .test_reputation import SILENT, play_task
 from .test_round_view import named_home

@@ -22,9 +22,9 @@ from bflnode.node.queries.cluster_evidence import cluster_evidence, mean_similar
 from bflnode.node.reports.cluster_text import Matrix, matrices, separation
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.harness import opened, similarity
-from tests.consensus.rounds.test_group_bases import Sites
+from tests.consensus.rounds.clustering.test_base_models import Sites
 from tests.node.command_line import read
-from tests.node.pages.test_site import visitor
+from tests.node.dashboard.test_public_pages import visitor
 from tests.screens import assert_fits, on_terminal
 
 from .test_round_view import named_home

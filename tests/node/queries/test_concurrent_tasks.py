@@ -7,7 +7,7 @@ from bflnode.node.journal import Journal
 from tests.consensus.economy.test_concurrent_rounds import FIRST, SECOND, running
 from tests.consensus.harness import opened
 from tests.node.command_line import read, run
-from tests.node.pages.test_site import visitor
+from tests.node.dashboard.test_public_pages import visitor
 from tests.node.stored_homes import home_of
 
 

@@ -38,12 +38,12 @@ from tests.consensus.economy.contract_harness import (
 )
 from tests.consensus.economy.test_repetition import REPEATING
 from tests.consensus.harness import Harness, at_phase, blob, learned, opened, similarity
-from tests.consensus.rounds import test_label_check as labels
-from tests.consensus.rounds import test_screening as screening
-from tests.consensus.rounds import test_selection as selection
+from tests.consensus.rounds import test_model_selection as selection
 from tests.consensus.rounds import test_sums as sums
+from tests.consensus.rounds.screening import test_label_check as labels
+from tests.consensus.rounds.screening import test_verdicts as screening
 from tests.node.command_line import complaint, read, run
-from tests.node.pages.test_site import visitor
+from tests.node.dashboard.test_public_pages import visitor
 from tests.node.stored_homes import faulty_round, home_of
 from tests.screens import one_screen
 

@@ -12,7 +12,7 @@ from tests.consensus.economy.contract_harness import REQUESTER
 from tests.consensus.harness import blob
 from tests.consensus.rounds.test_sums import ALL, masked, settle
 from tests.node.command_line import run
-from tests.node.pages.test_site import visitor
+from tests.node.dashboard.test_public_pages import visitor
 from tests.node.stored_homes import home_of
 
 

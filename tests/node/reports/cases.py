@@ -13,10 +13,10 @@ import numpy as np
 
 from benchmarks.private_analyses import simulate
 from bflnode.fl.tables.schemas.columns import NumberColumn
-from tests.fl.sums.analyses.clinical import PlannedStudy
-from tests.fl.sums.analyses.sites import Study, patients
-from tests.fl.sums.analyses.test_changes import USUAL, imported
-from tests.fl.sums.private.test_private_analyses import clinic, planned, run, sample
+from tests.fl.analyses.clinical import PlannedStudy
+from tests.fl.analyses.private.test_private_analyses import clinic, planned, run, sample
+from tests.fl.analyses.sites import Study, patients
+from tests.fl.analyses.test_changes import USUAL, imported
 
 ROW = np.arange(300)
 LINEAR = {"analysis": "linear", "formula": "score ~ arm + age"}

@@ -5,10 +5,10 @@ import pytest
 
 from bflnode.fl.analyses.regressions.inference import spline_curve
 from bflnode.node.reports.analysis_files import result_files
-from tests.fl.sums.analyses.imputed import ImputedStudy
-from tests.fl.sums.analyses.untidy_study import TABLE_ONE
+from tests.fl.analyses.imputed import ImputedStudy
+from tests.fl.analyses.untidy_study import TABLE_ONE
 from tests.fl.sums.untidy import untidy_table
-from tests.node.pages.test_analysis_files import ORIGIN, Picture, points, rows
+from tests.node.dashboard.test_analysis_files import ORIGIN, Picture, points, rows
 from tests.node.reports.cases import result
 
 

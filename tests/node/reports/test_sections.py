@@ -15,7 +15,7 @@ from bflnode.node.reports.analysis_files import result_files
 from bflnode.node.reports.cautions import notes_of
 from bflnode.node.reports.sections import report_sections
 from bflnode.studies import Results
-from tests.node.pages.test_analysis_files import Picture, rows
+from tests.node.dashboard.test_analysis_files import Picture, rows
 from tests.node.reports.cases import CASES, parts, result
 
 CAUTIONS = {

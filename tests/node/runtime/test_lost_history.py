@@ -18,7 +18,7 @@ from bflnode.node.studies.errors import StudyError
 from bflnode.node.studies.results import Results
 from bflnode.node.studies.study import connect
 from tests.node.command_line import read
-from tests.node.invitations.test_joining import IDLE, approve, codes, command, founder, invite, join  # noqa: F401 - a fixture
+from tests.node.membership.invitations.test_joining import IDLE, approve, codes, command, founder, invite, join  # noqa: F401 - a fixture
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, running, until
 from tests.node.privacy.sites import patients

@@ -14,8 +14,8 @@ from bflnode.node.runtime.node import Node
 from tests.consensus.deciding import replace_key
 from tests.consensus.rounds.test_sums import masked, settle
 from tests.node.command_line import complaint, read, run
-from tests.node.founding.test_home_setup import _tables  # noqa: F401 - a fixture
-from tests.node.invitations.test_joining import IDLE, command, founder  # noqa: F401 - a fixture
+from tests.node.membership.founding.test_home_setup import _tables  # noqa: F401 - a fixture
+from tests.node.membership.invitations.test_joining import IDLE, command, founder  # noqa: F401 - a fixture
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, running, until
 from tests.node.stored_homes import home_of

@@ -12,7 +12,7 @@ import torch
 import bflnode
 from bflnode.datasets import load_shard
 from bflnode.studies import StudyError, start_testnet
-from tests.fl.serving.test_export import run_onnx, run_torch
+from tests.fl.serving.export.test_graphs import run_onnx, run_torch
 from tests.node.command_line import complaint, read, run
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_recipes")]

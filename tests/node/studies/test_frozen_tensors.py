@@ -18,7 +18,7 @@ from bflnode.studies import SettingsError, StudyError, start_testnet
 from tests.fl.recipes.modules import module_recipe
 from tests.node.experiments.test_module_run import SMALL, last_rounds
 from tests.node.experiments.test_recipe_run import make, run
-from tests.node.studies.test_recipe_source import notebook
+from tests.node.studies.capture.test_recipe_source import notebook
 
 pytestmark = pytest.mark.usefixtures("forked_recipes")
 

@@ -21,7 +21,7 @@ from bflnode.node.testnets.folder import free_ports
 from bflnode.studies import SettingsError, connect
 from tests.node.command_line import read
 from tests.node.nodes import running
-from tests.node.studies.test_recipe_source import notebook
+from tests.node.studies.capture.test_recipe_source import notebook
 
 MARK = 0.8125
 

@@ -27,7 +27,7 @@ from bflnode.node.studies.own_code import own_code
 from bflnode.node.studies.own_loop import require_usable
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.studies import SettingsError
-from tests.node.studies.test_recipe_source import notebook
+from tests.node.studies.capture.test_recipe_source import notebook
 
 SCRIPT = """
 import torch

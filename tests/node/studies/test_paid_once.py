@@ -20,7 +20,7 @@ from bflnode.studies import PublicationError, SettingsError, connect
 from tests.installation import ROOT
 from tests.node.command_line import read, run
 from tests.node.paying import cancel_all, other_defaults, paying_home, published, unconfirmed, with_default
-from tests.node.studies.test_recipe_source import notebook
+from tests.node.studies.capture.test_recipe_source import notebook
 
 pytestmark = pytest.mark.slow
 

@@ -21,7 +21,7 @@ from bflnode.fl.support.seeding import seeded
 from bflnode.fl.train.own_check import batch_loss
 from bflnode.node.studies.capture.recipe_check import TOLERANCE
 from bflnode.node.studies.own_code import own_code
-from tests.node.studies.test_recipe_source import notebook
+from tests.node.studies.capture.test_recipe_source import notebook
 
 NETWORKS = 60
 

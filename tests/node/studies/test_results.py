@@ -9,7 +9,7 @@ import pandas as pd
 import pytest
 
 from bflnode.studies import AnalysisFailed, Frame, InferenceError, Results, Series, StudyError
-from tests.fl.sums.analyses.clinical import PlannedStudy, read
+from tests.fl.analyses.clinical import PlannedStudy, read
 
 EXPECTED = json.loads(Path(__file__).with_name("statsmodels_values.json").read_text())
 DEATH = "Surv(time, status == 1) ~ "

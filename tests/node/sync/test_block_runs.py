@@ -24,8 +24,8 @@ from tests.consensus.old_tasks import begin, push_out, upgrade
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, until
 from tests.node.stored_homes import home_with, store_chain
+from tests.node.sync.test_block_sync import score_of, telling
 from tests.node.sync.test_chain_transfer import exported, forged, imported, without_quorum
-from tests.node.sync.test_synchroniser import score_of, telling
 from tests.waiting import DEADLINE_S
 
 UPGRADED, PUSHED_OUT, BONDED, TIP = 10, 15, 20, 100

@@ -33,9 +33,9 @@ from bflnode.node.sync.sharing import Holdings
 from tests.consensus import harness as harness_module
 from tests.consensus.economy.contract_harness import TERMS, VALUED_TERMS, network, publish
 from tests.consensus.old_tasks import archive_all, begin, push_out
+from tests.node.chain.test_file_access import CENTRE, OUTSIDER, SITES, VALIDATOR, trained, update_of
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, opened, running, settled_rounds, small_network, until_done
-from tests.node.state.test_file_access import CENTRE, OUTSIDER, SITES, VALIDATOR, trained, update_of
 from tests.node.stored_homes import home_of, home_with
 from tests.waiting import DEADLINE_S
 

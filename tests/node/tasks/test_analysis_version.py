@@ -13,7 +13,7 @@ from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.node.workers.sum_jobs import sum_task
-from tests.fl.sums.analyses.sites import Study, patients
+from tests.fl.analyses.sites import Study, patients
 
 SCHEMA = Study(*patients()).schema
 

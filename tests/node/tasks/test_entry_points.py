@@ -46,7 +46,7 @@ from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.task import flag_spelling
 from tests.command_reference import full_reference
 from tests.node.command_line import complaint, run
-from tests.node.founding.founders import agreement, key_of, member
+from tests.node.membership.founding.founders import agreement, key_of, member
 
 MODEL, CLASSES, SITES = architecture("mlp/1x2x2/2"), ("healthy", "ill"), ("north", "south", "east")
 PROBE = LabelledData(np.ones((2, 1, 2, 2), np.float32), np.zeros(2, np.int64), CLASSES)

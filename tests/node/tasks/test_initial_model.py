@@ -24,8 +24,8 @@ from bflnode.node.tasks.task_file import read_order
 from tests.consensus import harness
 from tests.consensus.economy.contract_harness import TERMS, ordered
 from tests.node.command_line import complaint, read, run
-from tests.node.founding.founders import NETWORK, SCHEMA, agreement
 from tests.node.manifest_homes import requester_home
+from tests.node.membership.founding.founders import NETWORK, SCHEMA, agreement
 from tests.node.tasks.test_entry_points import CLASSES, ENTRY_POINTS, MODEL, folder  # noqa: F401 - a fixture
 
 PETS = ("cat", "dog", "newt")

@@ -23,7 +23,7 @@ from bflnode.node.experiments.store import make_folder
 from bflnode.node.membership.founding.genesis import found
 from bflnode.node.tasks.task_file import read_order
 from tests.node.command_line import run
-from tests.node.founding.founders import NETWORK, SCHEMA, TABLES, agreement, member
+from tests.node.membership.founding.founders import NETWORK, SCHEMA, TABLES, agreement, member
 
 IMAGES = 'architecture = "mlp/1x8x8/10"\n'
 

@@ -25,7 +25,7 @@ from bflnode.node.tasks.policy import costs_against
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.sizing import Footprint, footprint, with_valuation_time
 from bflnode.node.tasks.task_file import parse_settings
-from tests.node.founding.founders import NETWORK, agreement, member
+from tests.node.membership.founding.founders import NETWORK, agreement, member
 
 MB = 10**6
 SCHEMA = {"target": "ill", "classes": {"no": [0], "yes": [1]}, "columns": {"age": {"centre": 50, "scale": 20}}}

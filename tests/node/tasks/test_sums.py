@@ -20,7 +20,7 @@ from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import nest, parse_settings
 from bflnode.node.testnets.folder import load_testnet
 from tests.node.command_line import complaint, read, run
-from tests.node.founding.founders import agreement, member
+from tests.node.membership.founding.founders import agreement, member
 
 SITES = ("east", "north", "south", "west")
 COLUMNS = {"pain": {"levels": [0, 1, 2]}, "age": {"centre": 50, "scale": 20}}

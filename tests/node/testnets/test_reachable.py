@@ -29,7 +29,7 @@ from bflnode.node.testnets.demo import live_options
 from bflnode.node.testnets.homes import add_node, make_testnet
 from bflnode.node.testnets.remote_guest import follows_series, write_demo_data
 from tests.node.command_line import complaint, run
-from tests.node.invitations.test_joining import IDLE, command, invite, join
+from tests.node.membership.invitations.test_joining import IDLE, command, invite, join
 from tests.node.nodes import by_command, by_program, running, until
 from tests.node.testnets.digit_images import write_digits
 

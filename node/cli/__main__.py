@@ -1,4 +1,4 @@
-"""Where the program `bflnode` begins: its command line takes a moment to load, and Ctrl-C may come meanwhile."""
+"""The entry point of `bflnode`. It handles Ctrl-C while the commands are still being imported."""
 
 import atexit
 import gc
@@ -32,3 +32,7 @@ def _skip_idle_collections() -> None:
     gc.callbacks.append(restore)
     gc.set_threshold(STARTUP_OBJECTS)
     atexit.register(gc.freeze)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,4 +1,4 @@
-"""The command line `bflnode`: the list of its commands, which the modules of `commands` define.
+"""The command line `bflnode`: the list of its commands, which the packages beside this module define.
 
 A command's module is imported when the command is used. `--help-all` imports them all, so each stays light: it
 imports anything beyond click when the command runs.
@@ -218,7 +218,3 @@ bflnode.hints = {
 def main() -> None:
     """The program `bflnode`."""
     bflnode.main(prog_name="bflnode")
-
-
-if __name__ == "__main__":
-    main()

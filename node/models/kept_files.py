@@ -12,12 +12,11 @@ from bflnode.consensus.state.tables import current_validators
 from bflnode.consensus.state.tree import StateReader
 from bflnode.node.chain.file_access import required_files
 from bflnode.node.chain.task_history import TaskHistory
+from bflnode.node.chain.task_result import kept_result
 from bflnode.node.support.formatting import listed
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError
-
-from .results import kept_result
 
 MAX_NAMED = 5
 """Tasks and pinned models that one message names; the others are counted."""

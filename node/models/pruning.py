@@ -37,6 +37,7 @@ from bflnode.consensus.state.tables import TASKS, all_tasks
 from bflnode.consensus.state.task_tables import OPEN_TASKS
 from bflnode.consensus.state.tree import StateReader
 from bflnode.node.chain.live import Chain
+from bflnode.node.chain.task_result import KeptResult, kept_result
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.journal import Journal, RoundEntry
 from bflnode.node.support.clock import now_ms
@@ -44,7 +45,6 @@ from bflnode.storage.blob_store import BlobStore, StoredBlob
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import StorageError
 
-from .results import KeptResult, kept_result
 from .retention import NEEDED_ROUNDS, Ended, Retention, round_files
 from .served_task import read_choice, served_task
 

@@ -23,11 +23,10 @@ from bflnode.consensus.state.tables import (
     settled_key,
 )
 from bflnode.consensus.state.tree import StateReader
+from bflnode.node.chain.task_result import best_outputs, final_outputs
 from bflnode.node.journal import RoundEntry, thinned
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import StoredBlob
-
-from .results import best_outputs, final_outputs
 
 NEEDED_ROUNDS = 1
 """Settled learning rounds whose models are needed: of the last one, what everybody trains from next, and what clients

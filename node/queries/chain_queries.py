@@ -63,6 +63,7 @@ from bflnode.node.chain.file_access import withholding_reason
 from bflnode.node.chain.participation import task_notes
 from bflnode.node.chain.task_history import TaskHistory
 from bflnode.node.chain.task_reputation import task_bars
+from bflnode.node.chain.task_result import attendance_cautions
 from bflnode.node.config.account_labels import with_names
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.findings.record import Severity
@@ -78,7 +79,6 @@ from bflnode.node.models.result_groups import (
     result_groups,
     shared_groups,
 )
-from bflnode.node.models.results import attendance_cautions
 from bflnode.node.models.served_task import (
     has_stopped_training,
     has_trained,

@@ -19,7 +19,6 @@ from bflnode.node.actions.waiting import PhaseLines
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import JournalEntry, Task, TaskLine
 from bflnode.node.api.named_metrics import format_metric
-from bflnode.node.api.pending.inferred_work import lacks_baseline, last_entry
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
 from bflnode.node.api.pending.work import FEDERATED_WORK
 from bflnode.node.api.private_findings import private_finding_texts
@@ -29,6 +28,7 @@ from bflnode.node.config.account_labels import with_names
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.queries.inferred_work import lacks_baseline, last_entry
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.reports.site_scores import awaits_baseline, common_next_step, site_warnings, steps_cautions
 from bflnode.node.support.formatting import printable

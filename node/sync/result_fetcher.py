@@ -23,7 +23,7 @@ from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.chain.file_access import required_files
 from bflnode.node.chain.live import Chain
 from bflnode.node.chain.task_history import TaskHistory
-from bflnode.node.models.results import description_files, kept_result, result_models
+from bflnode.node.chain.task_result import description_files, kept_result, result_models
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.errors import MissingError, QuotaError
 

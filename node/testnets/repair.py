@@ -18,9 +18,9 @@ from bflnode.consensus.state.tables import SETTLED, all_tasks
 from bflnode.node.audit.recipes import NotRecomputedError
 from bflnode.node.audit.reexecution import AggregationAudit, FaultError
 from bflnode.node.chain.stored import store_to_read
+from bflnode.node.chain.task_result import kept_result, other_clusters_models
 from bflnode.node.config.home import Home
 from bflnode.node.journal import Journal
-from bflnode.node.models.results import kept_result, other_clusters_models
 from bflnode.node.workers.aggregation.schemes import round_scheme
 from bflnode.storage.blob_files import StagedBlob
 from bflnode.storage.blob_store import BlobStore

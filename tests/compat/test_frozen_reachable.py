@@ -2,7 +2,7 @@
 
 import pytest
 
-from bflnode.node.cli.testnets.guests import host_warnings
+from bflnode.node.cli.admin.testnet_guests import host_warnings
 from bflnode.node.config.home import Home
 from bflnode.node.owner import privacy_faults
 from bflnode.node.testnets.folder import load_testnet

@@ -13,8 +13,8 @@ from bflnode.client import connect
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.chain.stored import open_store
+from bflnode.node.chain.task_result import final_outputs
 from bflnode.node.config.home import Home
-from bflnode.node.models.results import final_outputs
 from tests.node.command_line import read
 from tests.waiting import eventually
 

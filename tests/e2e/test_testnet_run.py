@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.node.models.results import description_files
+from bflnode.node.chain.task_result import description_files
 from bflnode.node.testnets.processes import kill, launcher_client
 from bflnode.node.testnets.running.restarts import MAX_RESTARTS
 from tests.e2e.network import DEADLINE_S, Network, checks, command, eventually, run_program

@@ -16,7 +16,6 @@ from bflnode.node.actions.errors import OperationError
 from bflnode.node.actions.waiting import ignore
 from bflnode.node.api.errors import NOT_FOUND, InspectionError, RpcError, UnreachableError
 from bflnode.node.api.learning_types import Model, Task
-from bflnode.node.api.pending.inferred_work import inferred_items, query_work
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
 from bflnode.node.api.pending.work import BASELINE, PERSONALISATION, ROUNDS, work_item
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, PERSONALISED
@@ -30,6 +29,7 @@ from bflnode.node.models.stored_models import StoredModel
 from bflnode.node.privacy.dataset_choices import advance_choice
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.ledger import bound_dataset
+from bflnode.node.queries.inferred_work import inferred_items, query_work
 from bflnode.node.queries.reader import LiveReader, Reader, open_reader
 from bflnode.node.reports.site_model_text import (
     NEW_SPLIT_WARNING,

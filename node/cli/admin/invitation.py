@@ -25,16 +25,10 @@ from bflnode.node.cli.console.options import (
 )
 from bflnode.node.cli.console.output import emit, notify, paragraph, printable, table
 from bflnode.node.cli.console.sending import require_running
-from bflnode.node.cli.testnets.guests import (
-    await_admission,
-    guest_terms,
-    host_warnings,
-    hosted_testnet,
-    make_guest_home,
-)
 from bflnode.node.support.formatting import moment, short
 
 from .new_home import JoinRequest, MemberRow, confirm_terms, make_joined_home, note_existing_home, show_terms
+from .testnet_guests import await_admission, guest_terms, host_warnings, hosted_testnet, make_guest_home
 
 if TYPE_CHECKING:
     from bflnode.consensus.chain.genesis import Genesis

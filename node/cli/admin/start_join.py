@@ -19,12 +19,12 @@ from bflnode.node.cli.console.output import notify, paragraph, reading_bar, term
 from bflnode.node.cli.console.terminal import wrap_words
 from bflnode.node.cli.datasets.data_source import source_options
 from bflnode.node.cli.datasets.data_tables import offer_options
-from bflnode.node.cli.testnets.guests import await_admission
 from bflnode.node.config.default_home import DEFAULT_GUEST, DEFAULT_TESTNET
 from bflnode.node.support.wait_notices import long_step
 
 from .invitation import join_by_invitation
 from .new_home import JoinRequest, describe_home, host_only, note_existing_home, show_home, show_home_terms
+from .testnet_guests import await_admission
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home

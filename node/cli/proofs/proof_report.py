@@ -21,8 +21,8 @@ from bflnode.consensus.lightclient.proof_file import (
     ProvenResult,
     ProvenTransaction,
 )
+from bflnode.node.chain.task_result import has_cluster_models, result_cautions
 from bflnode.node.models.result_groups import group_cautions, kept_result_cautions, result_groups
-from bflnode.node.models.results import has_cluster_models, result_cautions
 from bflnode.node.queries.sum_tasks import strategy_text
 from bflnode.node.support.formatting import moment, tokens_text
 

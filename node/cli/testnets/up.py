@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
+from bflnode.node.cli.admin.testnet_guests import announce_address, with_address
 from bflnode.node.cli.console.option_groups import GroupedCommand, OptionGroups
 from bflnode.node.cli.console.options import CommandError, examples
 from bflnode.node.cli.console.output import facts, notify, paragraph, reading_bar, table
@@ -17,7 +18,6 @@ from bflnode.node.config.default_home import DEFAULT_TESTNET
 from bflnode.node.support.formatting import listed
 from bflnode.node.support.wait_notices import long_step
 
-from .guests import announce_address, with_address
 from .setup import (
     MAX_NODES,
     chosen_names,

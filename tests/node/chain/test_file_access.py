@@ -13,7 +13,7 @@ from bflnode.consensus.rounds.sums import state_after
 from bflnode.consensus.state.tables import MODELS, model_key
 from bflnode.node.chain.file_access import is_public_file, public_files, required_files, task_parties
 from bflnode.node.chain.file_uses import all_uses, is_foreign, may_have, recent_uses
-from bflnode.node.models.results import kept_result
+from bflnode.node.chain.task_result import kept_result
 from tests.consensus.economy.contract_harness import ORDER, TERMS, VALUED_TERMS, accept, network, publish
 from tests.consensus.harness import Harness, blob
 from tests.consensus.old_tasks import begin, finish, masked_round

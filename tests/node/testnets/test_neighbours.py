@@ -17,7 +17,7 @@ from bflnode.fl.data.splitting import held_out
 from bflnode.fl.engines import engine_for
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.cli.testnets.guests import host_warnings
+from bflnode.node.cli.admin.testnet_guests import host_warnings
 from bflnode.node.config.home import HomeError, read_seed
 from bflnode.node.diagnosis.data_faults import _privacy_faults
 from bflnode.node.keys.sealing import open_sealed

@@ -13,10 +13,10 @@ from bflnode.consensus.state.membership import is_members_only, is_served
 from bflnode.consensus.state.tables import ACCOUNTS, PARTICIPANTS, all_tasks, participant_key
 from bflnode.fl.data.samples import load_shard
 from bflnode.node.actions.publishing.review import SEEDED_DIVISION_WARNING
+from bflnode.node.cli.admin import testnet_guests
 from bflnode.node.cli.admin.invitation import join_by_invitation
 from bflnode.node.cli.admin.new_home import JoinRequest
 from bflnode.node.cli.admin.start_join import join_network
-from bflnode.node.cli.testnets import guests
 from bflnode.node.cli.training.publish_settings import publish_settings
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home, HomeError
@@ -93,7 +93,7 @@ def test_an_existing_testnet_is_refused_with_the_command_for_a_closed_one(up):
 
     assert "You hold all validators' keys, so this is not a consortium" in printed
     assert "192.0.2.7 is not an address of this machine" in printed
-    assert guests.OWN_DATA_WARNING not in printed
+    assert testnet_guests.OWN_DATA_WARNING not in printed
     testnet = folder.load_testnet(Path("NEW-FOLDER"))
     assert not testnet.homes[0].load_genesis().has_admission_key
     assert len({home.network_key_file.read_text() for home in testnet.homes}) == 1
@@ -197,8 +197,8 @@ async def test_a_testnet_of_own_images_warns_its_owner_and_trains_with_a_guest(u
     write_digits(Path("ours"), (0, 1, 2), count=60)
     write_digits(Path("theirs"), (1, 2))
     printed = await trio.to_thread.run_sync(up, "lab", "--data", "ours", "-v", 1, "--address", "127.0.0.1")
-    assert guests.OWN_DATA_WARNING in printed
-    assert guests.NO_NOISE in printed
+    assert testnet_guests.OWN_DATA_WARNING in printed
+    assert testnet_guests.NO_NOISE in printed
     testnet, home = folder.load_testnet(Path("lab")), Home(Path("alice").absolute())
     settings = load_configuration(testnet.homes[0])
     assert settings.tasks.automatic
@@ -208,7 +208,7 @@ async def test_a_testnet_of_own_images_warns_its_owner_and_trains_with_a_guest(u
         assert is_members_only(host.chain.tree)
         await until(host, lambda: takes_part(host, all_tasks(host.chain.tree)[0]))
         answer = await command(host, "invite", "alice")
-        assert guests.OWN_DATA_WARNING in answer["warnings"]
+        assert testnet_guests.OWN_DATA_WARNING in answer["warnings"]
         request = JoinRequest(target=answer["invitation"], data="theirs", port=0, rpc_port=0, yes=True)
         await trio.to_thread.run_sync(join_by_invitation, home, request)
         assert all_tasks(host.chain.tree)[0].status is TaskStatus.REGISTRATION

@@ -19,7 +19,7 @@ from bflnode.consensus.rounds.clustering.spectral import triangle_from_matrix
 from bflnode.consensus.rounds.duties import Train
 from bflnode.consensus.rounds.screening.label_check import heeds_label_report
 from bflnode.consensus.rounds.screening.verdicts import context_for, screen_updates
-from bflnode.node.models.results import received_model, result_models
+from bflnode.node.chain.task_result import received_model, result_models
 from bflnode.node.models.retention import Retention
 from tests.consensus.economy.contract_harness import ORDER, TERMS, VALUED_TERMS, accept, network, publish
 from tests.consensus.harness import blob, similarity

@@ -7,8 +7,8 @@ import pytest
 from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.state.tables import all_tasks
+from bflnode.node.chain.task_result import received_model, result_models
 from bflnode.node.models.final_scores import site_task
-from bflnode.node.models.results import received_model, result_models
 from bflnode.node.models.retention import Retention
 from tests.consensus.economy.contract_harness import TERMS, network, publish
 from tests.consensus.governance.test_upgrade import signed

@@ -6,11 +6,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from bflnode.node.cli.admin.new_home import JoinRequest, make_joined_home
 from bflnode.node.cli.console.options import UNREACHABLE, CommandError
 from bflnode.node.cli.console.output import notify, paragraph, printable
 from bflnode.node.support.formatting import duration, listed, short
 from bflnode.node.support.wait_notices import long_step
+
+from .new_home import JoinRequest, make_joined_home
 
 if TYPE_CHECKING:
     from bflnode.consensus.chain.genesis import Genesis

@@ -3,12 +3,11 @@
 from bflnode.node.api.errors import FORBIDDEN, RpcError
 from bflnode.node.api.learning_types import ENDED, JournalEntry, Task
 from bflnode.node.api.methods import NodeApi
+from bflnode.node.api.pending.work import BASELINE, FINAL_SCORES, PERSONALISATION, ROUND_SCORES, ROUNDS, work_item
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED, SiteModels
 from bflnode.node.api.wait_types import FINAL_SCORING, PendingWork, WorkItem
 from bflnode.node.reports.site_model_text import POSTPONED_WORK
 from bflnode.node.reports.site_scores import awaits_baseline
-
-from .work import BASELINE, FINAL_SCORES, PERSONALISATION, ROUND_SCORES, ROUNDS, work_item
 
 
 def query_work(node: NodeApi, task: str, start_baseline: bool) -> PendingWork:

@@ -24,9 +24,8 @@ from bflnode.consensus.rounds.sums import state_among
 from bflnode.consensus.state.membership import current_key, lineage
 from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
 from bflnode.consensus.state.tree import StateReader
+from bflnode.node.models.served_task import has_stopped_training, last_successful_round, was_cancelled
 from bflnode.node.task_profile import profile_of
-
-from .served_task import has_stopped_training, last_successful_round, was_cancelled
 
 FIRST_TREES = (
     "These boosted trees are of version 1. They can read an empty yes/no cell as yes, merge the small values of a "

@@ -24,10 +24,10 @@ from bflnode.consensus.state.tables import (
     settled_key,
 )
 from bflnode.consensus.state.task_tables import MAX_REMEMBERED_TASKS
+from bflnode.node.chain.task_result import kept_result
 from bflnode.node.journal import Journal
 from bflnode.node.models import pruning
 from bflnode.node.models.pruning import Pruner
-from bflnode.node.models.results import kept_result
 from bflnode.node.models.retention import DOUBT_MS
 from bflnode.node.models.served_task import write_choice
 from bflnode.node.sync import result_fetcher

@@ -19,11 +19,17 @@ from bflnode.consensus.state.membership import current_key, is_removed
 from bflnode.consensus.state.tables import SETTLED, current_validators, round_of, settled_key
 from bflnode.consensus.state.task_tables import VALUATIONS
 from bflnode.consensus.state.tree import StateReader
-from bflnode.node.models.served_task import has_stopped_training, last_successful_round
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.task_archives import MissingArchiveError
 
-from .task_result import KeptResult, description_files, other_clusters_models, result_models
+from .task_result import (
+    KeptResult,
+    description_files,
+    has_stopped_training,
+    last_successful_round,
+    other_clusters_models,
+    result_models,
+)
 
 PARTIES = "the validators and the task's requester, participants and computing centres"
 

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
 from bflnode.consensus.chain.genesis import Genesis
-from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.chain.task import SettledRound, Task, TaskStatus
 from bflnode.consensus.chain.terms import (
     NO_BLOB,
     compresses,
@@ -17,14 +17,15 @@ from bflnode.consensus.chain.terms import (
     tree_version,
 )
 from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.rounds.duties import last_part
 from bflnode.consensus.rounds.registration import largest_cluster
 from bflnode.consensus.rounds.screening.verdicts import LEFT_OUT
-from bflnode.consensus.rounds.sums import state_among
+from bflnode.consensus.rounds.sums import has_failed, state_among
+from bflnode.consensus.state.archive import SUMMARIES
 from bflnode.consensus.state.membership import current_key, lineage
 from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
 from bflnode.consensus.state.tree import StateReader
-from bflnode.node.models.served_task import has_stopped_training, last_successful_round, was_cancelled
 from bflnode.node.task_profile import profile_of
 
 FIRST_TREES = (
@@ -199,3 +200,23 @@ def _personal_models(reader: StateReader, task: Task, account: AccountId) -> Ite
         yield last.revealed.model
         if compresses(task.terms):
             yield last.base
+
+
+def has_stopped_training(task: Task) -> bool:
+    """Whether a task's models are final. Contribution evaluation may still follow."""
+    return task.status in (TaskStatus.VALUING, TaskStatus.DONE, TaskStatus.CANCELLED)
+
+
+def was_cancelled(task: Task) -> bool:
+    """Whether a task has stopped without finishing."""
+    return task.status is TaskStatus.CANCELLED or (task.is_cancelled and has_stopped_training(task))
+
+
+def last_successful_round(state: StateReader, task: Task) -> int:
+    """The number of the last learning round that has a result; 0 if none has."""
+    if (summary := SUMMARIES.get(state, task.id)) is not None:
+        return summary.last_result
+    number = settled_rounds(state, task)
+    while number and has_failed(SETTLED.get(state, settled_key(task.id, number))):
+        number -= 1
+    return number

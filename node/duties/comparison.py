@@ -24,10 +24,10 @@ from bflnode.consensus.state.tree import StateReader
 from bflnode.node.bft.transaction_relay import TransactionRelay
 from bflnode.node.chain.live import Chain
 from bflnode.node.chain.task_history import recent_tasks
+from bflnode.node.chain.task_result import has_stopped_training
 from bflnode.node.findings import disagreement
 from bflnode.node.findings.record import SiteFinding, record_finding, stored_findings
 from bflnode.node.keys.signer_messages import SignerError
-from bflnode.node.models.served_task import has_stopped_training
 from bflnode.node.privacy.guarantee import cost_of, rounds_share, update_share
 from bflnode.node.support.formatting import printable
 from bflnode.node.sync.scheduling import DOWNLOAD_TASK

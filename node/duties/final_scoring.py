@@ -27,7 +27,7 @@ from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, PE
 from bflnode.node.api.wait_types import WorkItem
 from bflnode.node.chain.live import Chain
 from bflnode.node.chain.task_history import TaskHistory, recent_tasks
-from bflnode.node.chain.task_result import best_model, description_files
+from bflnode.node.chain.task_result import best_model, description_files, has_stopped_training
 from bflnode.node.config.home import HomeError
 from bflnode.node.findings.label_warnings import DATASET_PREFIX, record_warning, remedy_text
 from bflnode.node.ingest.summary import recipe_input, summary
@@ -46,7 +46,6 @@ from bflnode.node.models.final_scores import (
 from bflnode.node.models.pending_personalisation import awaited_pending
 from bflnode.node.models.personal_models import copy_model
 from bflnode.node.models.repeated_rows import has_repeated_rows, scores_without_verdict
-from bflnode.node.models.served_task import has_stopped_training
 from bflnode.node.models.step_counts import with_steps
 from bflnode.node.models.stored_models import RESTORE_ADVICE, DamagedModelError
 from bflnode.node.models.verdicts import final_verdict

@@ -13,9 +13,8 @@ from bflnode.fl.data.class_rates import SITE
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, PREVIOUS
-from bflnode.node.chain.task_result import description_files
+from bflnode.node.chain.task_result import description_files, has_stopped_training, was_cancelled
 from bflnode.node.models.final_scores import SiteFiles, SiteTask, last_scores, site_files, site_task
-from bflnode.node.models.served_task import has_stopped_training, was_cancelled
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import UsedData
 from bflnode.node.privacy.guarantee import is_of_table

@@ -24,7 +24,7 @@ from bflnode.consensus.state.tree import StateReader
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SHARED
-from bflnode.node.chain.task_result import final_outputs
+from bflnode.node.chain.task_result import final_outputs, has_stopped_training, last_successful_round
 from bflnode.node.config.home import KEY_MODE, Home
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import UsedData
@@ -39,7 +39,6 @@ from .pending_personalisation import load_pending
 from .personal_models import copy_model
 from .postponement import is_postponed
 from .result_groups import final_groups, own_group
-from .served_task import has_stopped_training, last_successful_round
 from .stored_models import StoredModel, latest_model, stored_models
 
 

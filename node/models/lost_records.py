@@ -6,6 +6,7 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.state.membership import lineage
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.consensus.state.tree import StateReader
+from bflnode.node.chain.task_result import has_stopped_training, was_cancelled
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import load_former_use
@@ -14,7 +15,6 @@ from bflnode.node.privacy.ledger import Approval, Event, PrivacyLedger
 from bflnode.node.task_profile import profile_of
 
 from .final_scores import registered_commitment
-from .served_task import has_stopped_training, was_cancelled
 
 
 def removed_keys(home: Home) -> tuple[AccountId, ...]:

@@ -26,11 +26,11 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.learning_types import JournalEntry
 from bflnode.node.api.named_metrics import format_metric, stage_metrics
 from bflnode.node.api.site_model_types import NextStep, SiteModels, Verdict
+from bflnode.node.chain.task_result import was_cancelled
 from bflnode.node.reports.comparison_text import is_too_short, is_withheld
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.blob_store import BlobStore
 
-from .served_task import was_cancelled
 from .verdicts import against_alone
 
 MIN_TREE_SITES = 3

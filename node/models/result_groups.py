@@ -12,12 +12,17 @@ from bflnode.consensus.state.membership import current_key, is_removed, lineage
 from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
 from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.learning_types import Group
-from bflnode.node.chain.task_result import has_cluster_models, received_model
+from bflnode.node.chain.task_result import (
+    has_cluster_models,
+    has_stopped_training,
+    last_successful_round,
+    received_model,
+)
 from bflnode.node.config.account_labels import account_label
 from bflnode.node.support.formatting import listed, natural_order
 from bflnode.node.task_profile import profile_of
 
-from .served_task import has_stopped_training, has_trained, last_successful_round
+from .served_task import has_trained
 
 MAX_NAMED_SITES = 6
 """A sentence names at most this many sites of one group, and counts the others."""

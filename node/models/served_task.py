@@ -7,12 +7,11 @@ from pathlib import Path
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.consensus.economy.reputation import settled_rounds
-from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.state.archive import SUMMARIES
 from bflnode.consensus.state.membership import lineage
-from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, settled_key
+from bflnode.consensus.state.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.consensus.state.tree import StateReader
+from bflnode.node.chain.task_result import has_stopped_training, last_successful_round, was_cancelled
 from bflnode.node.chain.testnet_series import is_in_series
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.privacy.ledger import Approval, PrivacyLedger, approved_tasks
@@ -121,26 +120,6 @@ def has_trained(state: StateReader, task: Task, keys: Sequence[AccountId]) -> bo
     if (summary := SUMMARIES.get(state, task.id)) is not None:
         return any(client.included for client in summary.clients_among(keys))
     return any(one.included for key in keys if (one := PARTICIPANTS.get(state, participant_key(task.id, key))))
-
-
-def has_stopped_training(task: Task) -> bool:
-    """Whether a task's models are final. Contribution evaluation may still follow."""
-    return task.status in (TaskStatus.VALUING, TaskStatus.DONE, TaskStatus.CANCELLED)
-
-
-def was_cancelled(task: Task) -> bool:
-    """Whether a task has stopped without finishing."""
-    return task.status is TaskStatus.CANCELLED or (task.is_cancelled and has_stopped_training(task))
-
-
-def last_successful_round(state: StateReader, task: Task) -> int:
-    """The number of the last learning round that has a result; 0 if none has."""
-    if (summary := SUMMARIES.get(state, task.id)) is not None:
-        return summary.last_result
-    number = settled_rounds(state, task)
-    while number and has_failed(SETTLED.get(state, settled_key(task.id, number))):
-        number -= 1
-    return number
 
 
 def newer_task_caution(genesis: Genesis, state: StateReader, account: AccountId, home: Home, served: Task) -> str:

@@ -10,7 +10,7 @@ from bflnode.fl.analyses.notes import note
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.chain.file_access import withholding_reason
-from bflnode.node.models.served_task import has_stopped_training, last_successful_round
+from bflnode.node.chain.task_result import has_stopped_training, last_successful_round
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError

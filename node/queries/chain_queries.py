@@ -63,7 +63,12 @@ from bflnode.node.chain.file_access import withholding_reason
 from bflnode.node.chain.participation import task_notes
 from bflnode.node.chain.task_history import TaskHistory
 from bflnode.node.chain.task_reputation import task_bars
-from bflnode.node.chain.task_result import attendance_cautions
+from bflnode.node.chain.task_result import (
+    attendance_cautions,
+    has_stopped_training,
+    last_successful_round,
+    was_cancelled,
+)
 from bflnode.node.config.account_labels import with_names
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.findings.record import Severity
@@ -79,14 +84,7 @@ from bflnode.node.models.result_groups import (
     result_groups,
     shared_groups,
 )
-from bflnode.node.models.served_task import (
-    has_stopped_training,
-    has_trained,
-    last_successful_round,
-    read_choice,
-    served_task,
-    was_cancelled,
-)
+from bflnode.node.models.served_task import has_trained, read_choice, served_task
 from bflnode.node.privacy.guarantee import epsilons_told, exposure, public_json
 from bflnode.node.runtime.health.standing_advice import advice
 from bflnode.node.support.formatting import MIN_PREFIX, hex_digits

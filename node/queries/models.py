@@ -38,7 +38,7 @@ from bflnode.node.api.site_model_types import (
     Verdict,
 )
 from bflnode.node.api.task_kinds import consequences
-from bflnode.node.chain.task_result import result_cautions
+from bflnode.node.chain.task_result import has_stopped_training, result_cautions, was_cancelled
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.findings.label_warnings import POLARITY_ADVICE, holds_images, label_warning
@@ -48,7 +48,6 @@ from bflnode.node.models.final_scores import FinalScores, Outcome, SiteFiles, Si
 from bflnode.node.models.lost_records import unscored_reason
 from bflnode.node.models.personal_models import personal_memory
 from bflnode.node.models.postponement import is_postponed
-from bflnode.node.models.served_task import has_stopped_training, was_cancelled
 from bflnode.node.models.step_counts import with_steps
 from bflnode.node.models.verdicts import final_verdict, previous_score, running_verdict
 from bflnode.node.privacy.dataset_choices import recorded_choice

@@ -19,7 +19,7 @@ from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.learning_types import Group
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.selection_types import NO_REPORTS, PooledRound, Selection
-from bflnode.node.chain.task_result import best_model, has_cluster_models, received_model
+from bflnode.node.chain.task_result import best_model, has_cluster_models, last_successful_round, received_model
 from bflnode.node.models.result_groups import (
     cluster_round,
     clusters_text,
@@ -27,7 +27,6 @@ from bflnode.node.models.result_groups import (
     kept_result_cautions,
     result_groups,
 )
-from bflnode.node.models.served_task import last_successful_round
 
 if TYPE_CHECKING:
     from bflnode.consensus.lightclient.proof_file import ProvenResult

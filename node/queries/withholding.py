@@ -5,8 +5,7 @@ from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.learning_types import Model
 from bflnode.node.chain.file_access import withholding_reason
-from bflnode.node.chain.task_result import final_outputs
-from bflnode.node.models.served_task import has_stopped_training
+from bflnode.node.chain.task_result import final_outputs, has_stopped_training
 
 
 def with_withholding(found: Model, history: StateReader, task: Task, account: AccountId) -> Model:

@@ -9,6 +9,7 @@ from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
 from bflnode.node.api.wait_types import WorkItem
 from bflnode.node.chain.live import Chain
 from bflnode.node.chain.task_history import recent_tasks
+from bflnode.node.chain.task_result import has_stopped_training
 from bflnode.node.config.home import Home
 from bflnode.node.duties.baseline_schedule import BaselineSchedule
 from bflnode.node.duties.final_scoring import FinalScorer
@@ -16,7 +17,6 @@ from bflnode.node.duties.scoring import Scorer
 from bflnode.node.models.pending_baselines import pending_rounds
 from bflnode.node.models.pending_personalisation import awaited_pending, load_pending
 from bflnode.node.models.postponement import is_postponed
-from bflnode.node.models.served_task import has_stopped_training
 from bflnode.node.reports.site_model_text import POSTPONED_WORK
 
 

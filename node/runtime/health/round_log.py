@@ -26,10 +26,10 @@ from bflnode.node.api.bars import BAR_EFFECT, bar_reason
 from bflnode.node.api.named_metrics import format_metric, metric_names
 from bflnode.node.chain.participation import EXCLUSION_REASONS, has_expelled, task_label
 from bflnode.node.chain.task_reputation import neutral_reason, task_bar
+from bflnode.node.chain.task_result import was_cancelled
 from bflnode.node.chain.testnet_series import is_in_series
 from bflnode.node.config.account_labels import account_label
 from bflnode.node.journal import Journal, RoundEntry
-from bflnode.node.models.served_task import was_cancelled
 from bflnode.node.models.verdicts import running_verdict
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.reports.comparison_text import brief_verdict

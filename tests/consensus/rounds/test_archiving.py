@@ -14,7 +14,7 @@ from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.state.archive import ARCHIVED_TABLES, SUMMARIES, archived_tasks, task_entries, task_of_key
 from bflnode.consensus.state.tables import TASKS, all_tasks
 from bflnode.consensus.state.tree import StateTree
-from bflnode.node.models.served_task import last_successful_round
+from bflnode.node.chain.task_result import last_successful_round
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.old_tasks import archive_all, is_archiving, push_out, upgrade, with_history
 from tests.node.stored_homes import store_chain

@@ -10,8 +10,9 @@ import pytest
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.api.errors import InspectionError
+from bflnode.node.chain.task_result import last_successful_round
 from bflnode.node.config.home import Home
-from bflnode.node.models.served_task import last_successful_round, served_task, write_choice
+from bflnode.node.models.served_task import served_task, write_choice
 from bflnode.node.privacy.ledger import Approval, Event, LedgerEntry, PrivacyLedger
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.references import find_task

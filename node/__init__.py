@@ -1,1 +1,1 @@
-"""All input and output: command line, configuration, network, RPC, trainer process, clock and wiring."""
+"""All input and output: command line, configuration, network, RPC, worker processes, clock and wiring."""

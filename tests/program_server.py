@@ -6,7 +6,7 @@ Nothing of ours is imported before it serves or becomes a program: it does so fo
 import contextlib
 import ctypes
 import gc
-import importlib
+import importlib.util
 import marshal
 import os
 import runpy
@@ -189,12 +189,14 @@ class _Popen(subprocess.Popen):  # type: ignore[type-arg]
 def main() -> NoReturn:
     """Import what a network's launcher does, and serve at a path until the process ends that has started this one."""
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
-    runtime, launcher = (importlib.import_module(f"bflnode.{name}") for name in ("fl.runtime", "node.workers.launcher"))
-    runtime.preload()
+    is_released = importlib.util.find_spec("bflnode.fl.runtime") is not None  # the layout up to 0.12.0
+    torch_setup, root = ("fl.runtime", "node.cli") if is_released else ("fl.torch_setup", "node.cli.root")
+    launcher = importlib.import_module("bflnode.node.workers.launcher")
+    importlib.import_module(f"bflnode.{torch_setup}").preload()
     gc.disable()  # until `serve` has frozen the imported objects
-    for name in (*launcher.PRELOADED_MODULES, "bflnode.node.daemon", "bflnode.node.cli"):
+    for name in (*launcher.PRELOADED_MODULES, "bflnode.node.daemon"):
         importlib.import_module(name)
-    list(sys.modules["bflnode.node.cli"].bflnode.commands.values())  # imports every command's module
+    list(importlib.import_module(f"bflnode.{root}").bflnode.commands.values())  # imports every command's module
     serve(sys.argv[1:])
 
 

@@ -158,7 +158,7 @@ def changed(short_path: Path) -> Changed:
 def test_the_examples_fit_the_source() -> None:
     files = edited_files(PAGE)
 
-    assert {"fl/aggregate/_blend.py", "consensus/economy/round_pay.py", "node/workers/_coverage.py"} <= files.keys()
+    assert {"fl/aggregate/blend.py", "consensus/economy/round_pay.py", "node/workers/coverage.py"} <= files.keys()
     for name, text in files.items():
         compile(text, name, "exec")
 

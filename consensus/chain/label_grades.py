@@ -1,6 +1,6 @@
 """The label reports of tasks from edition 7: grades, strikes and the subpopulation rule.
 
-Those tasks finish, and are re-executed, under these rules. Later tasks follow `rounds.label_check`.
+Those tasks finish, and are re-executed, under these rules. Later tasks follow `rounds.screening.label_check`.
 """
 
 from collections.abc import Sequence

@@ -1,6 +1,7 @@
 """The terms of a server optimiser, which turns each round's aggregate into the next model.
 
-Its moments are the round's solver state; see `consensus.rounds.sums`. The arithmetic is in `fl.aggregate.server_optimiser`.
+Its moments are the round's solver state; see `consensus.rounds.sums`. The arithmetic is in
+`fl.aggregate.server_optimiser`.
 """
 
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""The inputs and results of update screening, as the state records them. The rules are in `rounds.screening`."""
+"""The inputs and results of update screening, as the state records them. The rules are in `rounds.screening.verdicts`."""
 
 from dataclasses import dataclass
 from typing import Annotated
@@ -82,7 +82,7 @@ class SiteContext(Record):
     sketch: Sketch = b""
     """The reference sketch: of the last accepted update, or without `accepted_rounds` of the last tested one."""
     accepted_rounds: Unsigned = 0
-    """The number of tested updates that were accepted since any confirmed opposition; see `rounds.opposition`."""
+    """The number of tested updates that were accepted since any confirmed opposition; see `rounds.screening.opposition`."""
     is_opposed: bool = False
     """The last tested update was opposed."""
     is_confirmed: bool = False
@@ -90,7 +90,7 @@ class SiteContext(Record):
     label_strikes: Unsigned = 0
     """The evidence of earlier rounds against the site's labels, in edition 7; see `label_grades`."""
     is_only_warned: bool = False
-    """A label report of the site has no effect; see `rounds.groups.bases.only_warned`."""
+    """A label report of the site has no effect; see `rounds.clustering.base_models.only_warned`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +159,7 @@ class ScreenedUpdate(Record):
     variance_exponent: VarianceExponent = 0
     sketch: Sketch = b""
     is_confirmed: bool = False
-    """The update is opposed, in an episode that is confirmed; see `rounds.opposition`."""
+    """The update is opposed, in an episode that is confirmed; see `rounds.screening.opposition`."""
     label_strikes: Unsigned = 0
     """As in `SiteContext`, with this round."""
     sketch_hash: Hash | None = None

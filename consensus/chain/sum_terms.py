@@ -77,7 +77,7 @@ class MethodRules:
         needs_schema: the method works only on tables.
         has_curves: a task may choose the times at which survival is reported.
         takes_epsilon: an analysis has a differentially private form.
-        is_bounded: with an epsilon, a site's registered count limits its vector; see `rounds._sum_bounds`.
+        is_bounded: with an epsilon, a site's registered count limits its vector; see `rounds.screening.sum_bounds`.
     """
 
     is_enabled: Callable[[EditionRules], bool]

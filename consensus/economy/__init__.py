@@ -1,1 +1,1 @@
-"""Payouts, contribution evaluation, reputation and the scheduling of tasks. Start at `payment`."""
+"""Pay by cluster (BFLN), Shapley pay and reputation (Wang et al.), and task scheduling. Start at `round_pay`."""

@@ -1,7 +1,7 @@
 """How the reward of a settled learning round is divided, by whatever the task's terms say.
 
 The ledger pays by this, and whoever audits a chain recomputes it from the archived round alone.
-The formulas are in `rewards` (BFLN's) and `payment` (by reputation and worth).
+The formulas are in `cluster_pay` (BFLN's) and `shapley_pay` (by reputation and worth).
 """
 
 from collections.abc import Collection, Mapping, Sequence

@@ -5,7 +5,7 @@ from. A client's value in a learning round is the mean of what it gains alone an
 Shapley value wherever clients interact in pairs (Wang et al., eq. 2), for two losses a client.
 
 Computing centre, committee and ledger ask here, so that only losses stand on chain. What belongs here: integers from
-integers. What doesn't: computing a loss, which `fl.aggregate.coalitions` does, and paying, which `payment` does.
+integers. What doesn't: computing a loss, which `fl.aggregate.coalitions` does, and paying, which `shapley_pay` does.
 """
 
 import struct

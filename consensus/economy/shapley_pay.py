@@ -4,7 +4,7 @@ A learning round's reward has four parts, agreed in the terms. At its end the re
 and the aggregator gets its own; the value's and the computing centre's are reserved until the task has been valued.
 
 What belongs here: the arithmetic alone, in integers. Whose account is credited, and when, does not.
-BFLN's formula is in `rewards`.
+BFLN's formula is in `cluster_pay`.
 """
 
 from collections.abc import Sequence

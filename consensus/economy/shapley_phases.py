@@ -8,7 +8,7 @@ It goes on beside other tasks' learning rounds. A block does three things to all
 moves their clock, `apply` takes its transactions, `expire` ends the stages whose time is over. Each centre has one
 chance, so all of it ends within a bounded time, whoever is silent.
 
-What the losses are of is in `contribution`, how money is divided in `payment`.
+What the losses are of is in `shapley`, how money is divided in `shapley_pay`.
 """
 
 from collections.abc import Mapping, Sequence

@@ -5,7 +5,7 @@
 
 The last two steps share one allowance per block, and a small task passes both in the block after it leaves the
 window. A reader therefore finds either all of a task's entries in the state, or a final summary. The chain store keeps
-the entries that a block deletes; see `store.archive`.
+the entries that a block deletes; see `state.archive`.
 """
 
 from collections.abc import Iterable

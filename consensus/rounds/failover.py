@@ -1,6 +1,6 @@
 """Who aggregates in place of an aggregator that handed in nothing, or nothing good, or is tombstoned.
 
-Who is in line at first is said in `aggregators`, when somebody is replaced in `phases`.
+Who is in line at first is said in `election`, when somebody is replaced in `phases`.
 """
 
 from itertools import dropwhile
@@ -95,7 +95,7 @@ def replace_aggregator(work: Workspace, current: LearningRound, why: str) -> Lea
 
 
 def has_places(work: Workspace, current: LearningRound) -> bool:
-    """Whether aggregators may act a head start apart, and not one until its time is over; see `aggregators`."""
+    """Whether aggregators may act a head start apart, and not one until its time is over; see `election`."""
     return head_start_ms(work.rules, work.task(current.slot.task)) is not None
 
 

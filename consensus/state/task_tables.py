@@ -170,7 +170,7 @@ class ComparedSite(Record):
 
 @dataclass(frozen=True, slots=True)
 class ClusterHistory(Record):
-    """The evidence from which `rounds.cluster_choice` chooses a task's number of clusters."""
+    """The evidence from which `rounds.clustering.cluster_count` chooses a task's number of clusters."""
 
     sites: Annotated[tuple[ComparedSite, ...], AtMost(MAX_CLIENTS)] = ()
     """In key order."""
@@ -179,7 +179,7 @@ class ClusterHistory(Record):
     groups: Annotated[int, Between(1, MAX_CLIENTS)] = 1
     """The last number of clusters, without outliers."""
     is_scale_free: bool = False
-    """Whether groups are found as in a task with group models, by `rounds.groups.separation`."""
+    """Whether groups are found as in a task with group models, by `rounds.clustering.separation`."""
     is_fixed: bool = False
     """Whether the task fixes the number of clusters, so that the evidence only decides on their members."""
     keeps_absent_sites: bool = False

@@ -92,7 +92,7 @@ COMBINATIONS: Mapping[str, AggregationFunction] = MappingProxyType(
 
 @dataclass(frozen=True, slots=True)
 class ServerOptimiser:
-    """A server optimiser with its hyperparameters; `optimiser` has the update rules."""
+    """A server optimiser with its hyperparameters; `server_optimiser` has the update rules."""
 
     name: str
     eta: float

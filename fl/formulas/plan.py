@@ -1,6 +1,7 @@
 """An analysis plan and its canonical bytes, which are published as a file of the task. Light to import.
 
-A plan leaves nothing to defaults of the schema. The rules here need no schema; `fl.formulas.plans.checks` has the others.
+A plan leaves nothing to defaults of the schema. The rules here need no schema; `fl.formulas.plans.checks` has the
+others.
 """
 
 import json

@@ -1,1 +1,1 @@
-"""State the package's job."""
+"""Record linkage: finds the same persons and rows in different datasets of a site."""

@@ -69,7 +69,8 @@ class PriorRows(TrainingOptions, Method):
         clusters: that the chain looks for, to pay clients, and to mix their models where `shared` is below 1.
         similarity: by which it does: "prototypes" (PAA's) or "updates" (`fl.aggregate.update_similarity`).
         shared: part of everybody's representation in what a cluster receives; 1 is one model for all. With "updates"
-            the least part: it grows up to 1 as clusters' steps differ less, see `fl.aggregate.update_similarity.common_part`.
+            the least part: it grows up to 1 as clusters' steps differ less, see
+            `fl.aggregate.update_similarity.common_part`.
         interpolation: as for all methods. Regularised training (see `TrainingOptions`) replaces this and `memory` by
             the personalised model. Tasks and experiment files default to it from edition 6 on.
     """

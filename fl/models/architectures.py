@@ -6,7 +6,7 @@ into a code, and a decision layer, which turns the code into one logit a class (
 `linear` is a decision layer alone: its code is the sample itself. `linear/1x1xD/1` is linear regression.
 `trees` are gradient-boosted trees (see `forest`); their id ends in `/<trees>x<depth>`, such as `trees/1x1x9/2/49x6`.
 `splines` is `linear` on a table's row and its spline basis; see `fl.formulas.additive`.
-`gam` adds a curve for each column of a table and a surface for some pairs of columns; see `_gam`.
+`gam` adds a curve for each column of a table and a surface for some pairs of columns; see `gam`.
 
 Here belong the grammar of ids, tensor tables and initial weights. The torch modules are in `networks`.
 A node that doesn't train knows sizes, tables and initial weights from here without importing torch;

@@ -28,7 +28,7 @@ def bounded_metric(name: str, outputs: NDArray[np.float64], test: LabelledData) 
     """The number of privacy units, and the mean over them of each unit's accuracy or else clipped loss.
 
     No value of a row raises an error, which would show that row without noise. The arguments come from
-    `sums.private.predictions`, so that no row changes the output of another.
+    `analyses.private.predictions`, so that no row changes the output of another.
     """
     if not len(test):
         return 0, 0.0

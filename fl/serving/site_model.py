@@ -35,9 +35,9 @@ class SiteModel:
 
     Attributes:
         network: the architecture.
-        is_newton: fitted by Newton's method, and personalised by `sums.local.fine_tuned`.
+        is_newton: fitted by Newton's method, and personalised by `sums.newton.local.fine_tuned`.
         is_fitted: otherwise, whether `own_model` personalises it instead of the label prior.
-        is_blended: a head from class means, personalised by `sums.heads.blend`; this overrides the other two.
+        is_blended: a head from class means, personalised by `sums.class_means.blend`; this overrides the other two.
         rates: the class rates for weights that assume equal ones. They apply only without training data.
         smooths_rates: whether the label prior is smoothed, so that classes which the training data lacks stay possible.
     """

@@ -33,7 +33,7 @@ def share_of_training(interpolation: float, number: int) -> float:
 
 
 def continued_average(trained: Tensors, previous: Tensors, age: int) -> dict[str, Tensor]:
-    """The moving average after a round, from the one that is `age` rounds old; see `personal`."""
+    """The moving average after a round, from the one that is `age` rounds old; see `personalisation`."""
     return between(trained, previous, DECAY**age)
 
 

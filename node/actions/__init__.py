@@ -1,1 +1,1 @@
-"""Importing, publishing and sending for all front ends: functions that return values and notes, and print nothing."""
+"""A user's actions for all front ends: functions that return values and notes, and print nothing."""

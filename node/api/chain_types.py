@@ -5,7 +5,7 @@ milliseconds since the epoch. A record of the chain is a `Json` whose keys are i
 docs/internals/wire.md has them.
 
 What belongs here: the keys of answers, and what their names don't say. Those about learning are in
-`api.learning_types`; who makes an answer is in `queries.inspector` and `methods`, who asks for one in `questions`.
+`api.learning_types`; who makes an answer is in `queries.chain_queries` and `methods`, who asks for one in `questions`.
 """
 
 from collections.abc import Sequence

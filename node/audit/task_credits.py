@@ -2,7 +2,7 @@
 
 The state records the block of a round's pay, but only the amounts of refunds and contribution pay. Their block follows
 from the event that ended the task or its evaluation. After a time-out or an evaluation round only an earliest time is
-known, and `_attribution` compares the amount with the change of the balance. A payout is reported as certain only if
+known, and `attribution` compares the amount with the change of the balance. A payout is reported as certain only if
 the records prove its block, and as possible in every block that they do not rule out.
 """
 

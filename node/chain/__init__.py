@@ -1,1 +1,1 @@
-"""The chain, the journal and the privacy ledger as this node stores them."""
+"""The chain as this node stores it, and what the node reads from its state. Start at `live`."""

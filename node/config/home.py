@@ -77,7 +77,7 @@ class Home(HomeLayout):
         return self.origin_file.exists() and _json_field(self.origin_file, "is_rebuilt") is not False
 
     def may_have_pending_decisions(self) -> bool:
-        """False if `pending_decisions` would find none. This spares `status` that module's slow imports."""
+        """False if `membership.decisions.pending` would find none. This spares `status` that module's slow imports."""
         sent = self.sent_decisions.glob("*.json")
         return any(self.decisions.glob("*.json")) or not all(_json_field(path, "ending") for path in sent)
 

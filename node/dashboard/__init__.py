@@ -1,1 +1,1 @@
-"""Pages about a node, its network and its tasks, for people with a browser."""
+"""The web dashboard: pages about a node, its network and its tasks. Start at `public_pages`."""

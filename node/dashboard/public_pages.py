@@ -8,7 +8,7 @@
     /members, /accounts/A, /blocks/H, /tx/T    the records, linked with each other
     /search?q=…         leads to any of these by id, number or name
 
-Here belong addresses, headers, and what a page asks the node. How values look is in `shown`, how pages look in the
+Here belong addresses, headers, and what a page asks the node. How values look is in `formatting`, how pages look in the
 templates. Keys, samples, paths and peers' addresses never get here: templates name what they show.
 """
 

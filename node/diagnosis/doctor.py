@@ -2,7 +2,7 @@
 
 What belongs here: the checks, of this node and of others by dialling them. They change nothing, and work whether the
 node runs or not: a running one is asked over RPC and dialled by a throw-away identity, a stopped one is stood in for by
-its own. What a person sees of it is `commands.operations.doctor`'s business.
+its own. What a person sees of it is `cli.admin.doctor`'s business.
 """
 
 import errno

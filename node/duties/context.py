@@ -65,7 +65,7 @@ class DutyContext:
     time_ms: Callable[[], int] = now_ms
     """The chain's time: deadlines are in it, and the own clock may be wrong."""
     sets: Path | None = None
-    """Folder of data besides `shard`; see `data.datasets`."""
+    """Folder of data besides `shard`; see `ingest.summary`."""
     gate: Gate | None = None
     """Releases everything that is derived from the data; by default that of the journal's home."""
     context: Callable[[], GateContext] = GateContext

@@ -1,4 +1,4 @@
-"""Records the duties whose last try failed, whatever the cause. `runtime.duty_health` reports them.
+"""Records the duties whose last try failed, whatever the cause. `runtime.health.duty_health` reports them.
 
 `Retries` does the same for work on the site's own models, which is postponed when it fails.
 """

@@ -3,7 +3,7 @@
 All of it takes the opened validation set, and for each valued learning round what its clients received and sent. The
 trainer computes losses in short jobs, so that it is soon free for learning rounds that run meanwhile.
 
-What belongs here: the duties `ValueModels` and `JudgeLosses`. The jobs are in `workers.coalition_jobs`.
+What belongs here: the duties `ValueModels` and `JudgeLosses`. The jobs are in `workers.aggregation.coalitions`.
 """
 
 import logging

@@ -2,7 +2,7 @@
 
 A run is reused only if a fresh folder would give the same results. Its settings and the software versions are compared
 here. The data, the recipe and own code are compared by their hashes before anything runs; see `ExperimentFolder.pin`
-and `_own_code`. Results are never removed: a run that cannot be reused is refused.
+and `own_code`. Results are never removed: a run that cannot be reused is refused.
 """
 
 import json

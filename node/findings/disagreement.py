@@ -1,6 +1,6 @@
 """The comparison of the sites' noisy sums: which round it reads, which site it names, and its findings.
 
-The measure is `fl.sums.disagreement`. `duties._comparison` runs it, and `duties._auto_cancel` may cancel the task.
+The measure is `fl.sums.disagreement`. `duties.comparison` runs it, and `duties.auto_cancel` may cancel the task.
 """
 
 import json

@@ -1,7 +1,7 @@
 """The record of a finding about a site, its sentences, and the file of those that only a node's owner may see.
 
 Commands, pages, health, the log, reports and notifications render the record, and know none of its kinds. A new kind
-is either a detector in `_round_findings.DETECTORS`, which every member derives from the chain, or a call of
+is either a detector in `screening.DETECTORS`, which every member derives from the chain, or a call of
 `record_finding` at the nodes that may know it.
 """
 

@@ -1,1 +1,1 @@
-"""The user's datasets, model files and prediction files."""
+"""Reads the owner's datasets and recipes. Start at `source`."""

@@ -1,6 +1,6 @@
 """Reading a person's own data for a new home: in the classes and the size of the network's tasks, or not at all.
 
-What belongs here: from what `init` is given to a shard that fits. How classes are matched is `data.label_mapping`'s
+What belongs here: from what `init` is given to a shard that fits. How classes are matched is `label_mapping`'s
 business.
 """
 

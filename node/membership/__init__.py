@@ -1,1 +1,1 @@
-"""State the package's job."""
+"""Founding a network, inviting members, their decisions, and their names and addresses."""

@@ -1,1 +1,1 @@
-"""The data owner's operations and reports: importing under a policy, overviews and the audit report."""
+"""The data owner's decisions and reports: importing under a policy, approving tasks, and the audit report."""

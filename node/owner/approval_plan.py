@@ -1,7 +1,7 @@
 """Plans a site's whole part in a task: the consents, and the steps that prepare its code and its data.
 
 Commands, the dashboard and Python all get a task's consents and warnings from `plan_approval`, which changes nothing.
-`operations._approval` takes the steps.
+`actions.approval` takes the steps.
 """
 
 from collections.abc import Callable, Sequence

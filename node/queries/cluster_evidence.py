@@ -149,7 +149,7 @@ class _Replay:
     """A task's `ClusterHistory`, rebuilt with the consensus rule from the records of its rounds.
 
     A record does not say which clients were newcomers, so that is inferred from their base models, as
-    `rounds.groups.bases.regrouped` assigns them.
+    `consensus.rounds.clustering.base_models.regrouped` assigns them.
     """
 
     def __init__(self, state: StateReader, task: Task) -> None:

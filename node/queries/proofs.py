@@ -1,7 +1,7 @@
 """Collecting proofs from a chain: of a balance, of a client's model in a global model, of a result, of a transaction.
 
 What belongs here: finding what a proof needs on a running node or in a stopped home, all of it from one moment. What a
-proof is, and checking one, is `consensus.lightclient.proof_file`'s; files and words are `commands.proofs.proof`'s.
+proof is, and checking one, is `consensus.lightclient.proof_file`'s; files and words are `cli.proofs.proof`'s.
 
 The state is at hand only as it is after the last block, so balances and models are proven as of then; a transaction is
 proven under its own block.

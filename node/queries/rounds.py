@@ -1,6 +1,6 @@
 """Learning rounds as JSON-ready values: their phases, clients and clusters, and the view of a whole round.
 
-What belongs here: turning records of state into answers. Finding the records is `queries.inspector`'s; who was paid
+What belongs here: turning records of state into answers. Finding the records is `chain_queries`'s; who was paid
 what, and why, is in `queries.rewards`.
 """
 

@@ -1,6 +1,6 @@
 """What a chain says of its tasks: what was ordered, by whom, who has accepted it, who learns it and who could.
 
-What belongs here: JSON of tasks and participants. Finding a task by its name is `queries.inspector`'s.
+What belongs here: JSON of tasks and participants. Finding a task by its name is `chain_queries`'s.
 """
 
 import math

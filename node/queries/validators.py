@@ -1,6 +1,6 @@
 """Stake, validators and offences of a chain as JSON-ready values.
 
-What belongs here: formatting what `queries.inspector` was asked for. The rules are in
+What belongs here: formatting what `chain_queries` was asked for. The rules are in
 `bflnode.consensus.validators.staking`.
 """
 

@@ -1,1 +1,1 @@
-"""Analysis results and pay statements as text, tables, files and figures, shared by all front ends."""
+"""Analysis results, scores and clusters as text, tables, files and figures, shared by all front ends."""

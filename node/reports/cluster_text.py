@@ -1,6 +1,6 @@
 """How a round's clusters came about: the text and the matrices that all front ends show.
 
-`queries._cluster_evidence` derives that evidence from the chain.
+`queries.cluster_evidence` derives that evidence from the chain.
 """
 
 from collections.abc import Callable, Iterator, Sequence

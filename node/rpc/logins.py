@@ -1,7 +1,7 @@
 """Logins to the dashboard: sessions from `bflnode page`, and users whom the site's proxy has authenticated.
 
 An address is never a login, not even the proxy's: every user of a machine has its loopback address. Every POST must
-come from the dashboard's own origin, and each action also needs a token of `pages.forms`.
+come from the dashboard's own origin, and each action also needs a token of `dashboard.forms`.
 """
 
 import ipaddress

@@ -2,7 +2,7 @@
 
 Each is read from what the node has in memory or asks the kernel for; nothing here reads the chain. Only the sizes of
 the home's parts take a walk over its files: `disk_use` is handed in, so that it may be some minutes old. What is wrong
-in words is the business of `runtime.health`.
+in words is the business of `runtime.health.findings`.
 """
 
 import shutil

@@ -1,1 +1,1 @@
-"""A key in a process of its own: the signer, what nodes ask it, and the rules by which it answers."""
+"""The remote signer: a separate process that holds the account key, and its signing policy. Start at `service`."""

@@ -71,7 +71,7 @@ class _Admission(Record):
 
 @dataclass(frozen=True, slots=True)
 class _Report(Record):
-    """See `privacy.owner.report`."""
+    """See `owner.audit_report`."""
 
     digest: Hash
 

@@ -1,4 +1,4 @@
-"""Reads a task on the chain as the task file of a new task, as `testnets._trial_task` reads a trial's folder.
+"""Reads a task on the chain as the task file of a new task, as `testnets.trial_task` reads a trial's folder.
 
 The chain stores resolved values, and some of them are refused when a task file states them. So the file starts with the
 model and its inputs, and gains each setting in which the task that it builds still differs from the earlier one.

@@ -1,6 +1,6 @@
 """Saying that a block is final, and hearing it from others: by gossip with its proof, and by a word to each peer.
 
-How a node that lacks blocks gets them is `synchroniser`'s business.
+How a node that lacks blocks gets them is `block_sync`'s business.
 """
 
 import contextlib

@@ -5,7 +5,7 @@ like any other: by its commit, by executing it, by its state root. A peer that s
 that doesn't answer, or holds up the others, is left alone for a while; a peer whose chain starts later is asked for
 what it has. There is always somebody to take over while anybody is there. Whose word counts is `claims`' business.
 
-Old blocks of one batch are appended as a run (`state.block_run`), with one write and one wake-up of the node's tasks.
+Old blocks of one batch are appended as a run (`chain.block_run`), with one write and one wake-up of the node's tasks.
 A run ends before an invalid block, which then begins the next run and is blamed on its sender.
 """
 

@@ -4,7 +4,7 @@
 
 Whoever is asked gives what it has got from others as well, so 64 nodes have the models of all others after 13 requests
 each, not 63. Peers answer from memory. Who is far or dishonest only makes it slower: what hasn't come this way is
-left for `exchange`, which also fetches whatever is larger.
+left for `blob_exchange`, which also fetches whatever is larger.
 """
 
 import logging

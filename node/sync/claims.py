@@ -2,7 +2,7 @@
 
 Anybody may claim any height. A claim makes this node ask for the blocks, and say meanwhile that it is catching up; one
 that isn't backed by blocks loses its weight. What belongs here: the bookkeeping. Who is asked, and what happens to whom
-isn't believed, is `synchroniser`'s business.
+isn't believed, is `block_sync`'s business.
 """
 
 from collections.abc import Callable, Iterable

@@ -1,4 +1,4 @@
-"""Applies `state.file_uses` to a running node: which peer is sent a file, and whose file a validator vouches for."""
+"""Applies `chain.file_uses` to a running node: which peer is sent a file, and whose file a validator vouches for."""
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress

@@ -5,8 +5,8 @@
             +----- refused, late, wrong ---+         the last ones are claimed twice, so that nobody holds up the end
 
 Chunks are checked by the manifest, whose hash is the blob's id. Memory holds the chunks in flight and no others.
-Which blobs are wanted, and from whom they might come, is `exchange`'s. In a download that validators share, `sharing`
-orders the chunks, and each partner is a further source of the chunks that it announces.
+Which blobs are wanted, and from whom they might come, is `blob_exchange`'s. In a download that validators share,
+`sharing` orders the chunks, and each partner is a further source of the chunks that it announces.
 """
 
 import logging

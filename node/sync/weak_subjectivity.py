@@ -6,7 +6,7 @@ last block is that old can't go by their signatures alone:
     others have decided the next block      its operator names a block that the network has now; it follows up to there
     nobody has, and it listened for that    all were away: it agrees with them on the next one
 
-What belongs here: that judgement. Who is asked for blocks is `synchroniser`'s business, who is heard `node`'s.
+What belongs here: that judgement. Who is asked for blocks is `block_sync`'s business, who is heard `node`'s.
 """
 
 from collections.abc import Callable

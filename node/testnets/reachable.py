@@ -1,7 +1,7 @@
 """The host's side of a testnet that guests on other machines join (`testnet up --address`).
 
 Its genesis has no admission key, so nodes serve only members, and only a decision adds one. Every later node therefore
-joins by invitation, also on this machine. `invitations._testnet_owner` approves the requests.
+joins by invitation, also on this machine. `membership.invitations.testnet_owner` approves the requests.
 """
 
 import re

@@ -1,1 +1,1 @@
-"""Processes beside the node's own: the trainer, what it is asked and answers, and the server that forks all."""
+"""The worker processes, their jobs, and the fork server of a testnet. Start at `pool`."""

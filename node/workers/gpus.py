@@ -1,6 +1,6 @@
 """Assigns a node's trainer processes to GPUs, remembers GPU errors, and knows which device trains and why.
 
-A process cannot change its GPU, recover from a fatal CUDA error or give back its CUDA context. `trainer` therefore
+A process cannot change its GPU, recover from a fatal CUDA error or give back its CUDA context. `handle` therefore
 replaces the process in all three cases. Nothing here imports torch.
 """
 

@@ -3,7 +3,7 @@
 The process is expendable. A job that is cancelled kills it, a crash fails one job, and the next job gets a fresh one;
 a GPU error replaces it too, and the job runs again (see `gpus`). Nothing is lost, since jobs read and write files
 that appear whole or not at all.
-How processes are started is passed in: `worker_start.start_worker` forks from a testnet's launcher or spawns.
+How processes are started is passed in: `start.start_worker` forks from a testnet's launcher or spawns.
 """
 
 import logging

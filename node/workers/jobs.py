@@ -12,7 +12,7 @@ node                         worker
 Models, shards and probes are files and are named by absolute path. Output files appear whole or not at all.
 A client's model may be a compressed update, if the job also names its base model.
 A job's `architecture_id` and `manifest` (the file's content) define its `TaskModel`.
-Here are the messages alone; `worker` runs jobs, `trainer` is the node's side.
+Here are the messages alone; `main` runs jobs, `handle` is the node's side.
 """
 
 from dataclasses import dataclass, field
@@ -856,7 +856,7 @@ class JobDone:
 class JobRefused:
     """A job that can't be done; the worker lives on, unless the node replaces it because of a `gpu_fault`.
 
-    `reason` is a value of `RefusalReason`, and `cause` one of `_causes.Cause`.
+    `reason` is a value of `RefusalReason`, and `cause` one of `causes.Cause`.
     """
 
     number: int

@@ -2,7 +2,7 @@
 
 It runs one job at a time and is the only process of a node that imports torch, and only once a job needs it. A thread
 watches the socket, so that the worker ends at once when the node does, however deep in a job it is: no orphans.
-What jobs do is in `worker_jobs`, what is said on the socket in `worker_protocol`, the node's side in `trainer`.
+What jobs do is in `handlers`, what is said on the socket in `jobs`, the node's side in `handle`.
 """
 
 import argparse

@@ -1,6 +1,6 @@
 """Starting a trainer process: forked from the testnet's launcher where there is one, else as a program of its own.
 
-A fork shares torch with its siblings and is ready at once; see `launcher`. `trainer` decides when to start and kill.
+A fork shares torch with its siblings and is ready at once; see `launcher`. `handle` decides when to start and kill.
 """
 
 import contextlib
@@ -80,7 +80,7 @@ class ForkedWorker:
 
 
 def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:
-    """What `trainer.open_trainer` needs: starts workers whose torch uses so many threads, with a priority.
+    """What `handle.make_worker` needs: starts workers whose torch uses so many threads, with a priority.
 
     The launcher is the one named by the environment variable `LAUNCHER_VARIABLE`; if it is gone, workers
     are spawned. Workers inherit this process's `core_limit`. After an update in place, no worker starts: its code

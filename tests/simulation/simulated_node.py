@@ -155,7 +155,7 @@ class SimulatedNode:
         self.around.trace(f"{self.number} {cause} at height {self.chain.height + 1}")
 
     def _open_wal(self) -> SignerWal:
-        """Open the log; a new one on a chain with blocks doesn't sign for the next, as `state.recovery` says."""
+        """Open the log; a new one on a chain with blocks doesn't sign for the next, as `chain.recovery` says."""
         wal = SignerWal(self.disk.path(WAL), self.key, self.chain.chain_id)
         if wal.is_new:
             validators = self.chain.validators

@@ -1,1 +1,1 @@
-"""The rules of tasks whose clusters keep their own models."""
+"""Spectral clustering of updates, the choice of the number of clusters, and groups that keep their own models."""

@@ -119,7 +119,7 @@ def result_source(
     accepted = {accounts[at]: base for at, base in enumerate(bases) if not verdicts or verdicts[at].is_accepted}
     went_to, silent = successors(accepted.values(), labels), set(roster.bases_without(set(accounts)))
     present, absent = Counter(labels), Counter[BlobId]()
-    # As in `bases.regrouped`: a site becomes a newcomer if its peers part, or if it is alone and screened out.
+    # As in `base_models.regrouped`: a site becomes a newcomer if its peers part, or if it is alone and screened out.
     for base, size in Counter(roster.bases_without(accepted)).items():
         if len(went_to.get(base, ())) == 1:
             present[went_to[base][0]] += size

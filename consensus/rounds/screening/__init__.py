@@ -1,1 +1,1 @@
-"""State the package's job."""
+"""The rules that clip or reject implausible updates, sums and labels. Start at `verdicts`."""

@@ -1,9 +1,9 @@
 """Update screening: which updates of a round are clipped, rejected as oversized, or found to disagree.
 
 The aggregator publishes each update's norm and agreement, which the committee recomputes bit for bit with
-`fl.aggregate.screening`. Every node derives the verdicts from these integers; start at `screen_updates`. They take effect
-only when the round is settled, so a false measurement that the committee refuses harms nobody. Private sums have an
-absolute bound instead, which is in `_sum_bounds`.
+`fl.aggregate.screening`. Every node derives the verdicts from these integers; start at `screen_updates`. They take
+effect only when the round is settled, so a false measurement that the committee refuses harms nobody. Private sums have
+an absolute bound instead, which is in `sum_bounds`.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence

@@ -1,1 +1,1 @@
-"""State the package's job."""
+"""Exports models as ONNX graphs and `torch.export` programs. Start at `graphs`."""

@@ -39,7 +39,7 @@ def own_file(module: nn.Module, example: torch.Tensor, output: str, form: str, a
 
 
 class _FromOwnRows(nn.Module):
-    """Encodes a table's values (rows, columns) as `export.FromRows` does, and returns an own model's output."""
+    """Encodes a table's values (rows, columns) as `graphs.FromRows` does, and returns an own model's output."""
 
     def __init__(self, module: nn.Module, schema: str, sample: torch.Tensor) -> None:
         from bflnode.fl.tables.schemas.schema import Schema

@@ -1,1 +1,1 @@
-"""State the package's job."""
+"""Newton's method for linear models, from the sites' summed gradients and curvatures. Start at `engine`."""

@@ -16,7 +16,7 @@ LEVEL_FACTOR = 0.7
 """Scales one-hot inputs, so that a categorical column takes little more of the clipping norm than a numeric one."""
 
 EXTRA_SUMS = 3
-"""Sums per logit after the gradient and the Hessian; see `newton_sums`."""
+"""Sums per logit after the gradient and the Hessian; see `site_sums`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
 """Newton's method on sums: logistic, multinomial and linear regression for prediction, with or without noise.
 
-This is the engine's interface. Sites run `newton_sums`, and validators run `newton_step`. The method is described in
+This is the engine's interface. Sites run `site_sums`, and validators run `step`. The method is described in
 docs/explanation/tabular-models.md.
 """
 

@@ -1,1 +1,1 @@
-"""State the package's job."""
+"""Imports a dataset into a home. Start at `dataset`."""

@@ -1,1 +1,1 @@
-"""State the package's job."""
+"""Drafts, reviews and publishes a task. Start at `publish`."""

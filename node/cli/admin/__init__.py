@@ -1,1 +1,1 @@
-"""The commands that found, run, diagnose and repair nodes and testnets."""
+"""The commands that found, run, diagnose and repair nodes."""

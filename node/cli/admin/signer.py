@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from bflnode.node.config.home import Home
 
 ACTS = ("transfer", "bond", "unbond", "publish", "cancel", "upgrade", "admit")
-"""The released values of `signing.permissions.Act`."""
+"""The released values of `signer.permissions.Act`."""
 
 
 signer_home_option = folder_option(

@@ -25,7 +25,7 @@ class CommandSource:
     """The place where a top-level command is defined.
 
     Attributes:
-        path: its module below `node.commands`, and its name there, such as `ledger.chain:block`.
+        path: its module below `node.cli`, and its name there, such as `ledger.chain:block`.
         subcommands: the paths of a group's subcommands that other modules define.
         default: the subcommand that runs if a group is called without one.
     """

@@ -1,4 +1,4 @@
-"""The command line's side of `operations.sending`: options, exit codes and output."""
+"""The command line's side of `actions.sending`: options, exit codes and output."""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any

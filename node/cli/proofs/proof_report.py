@@ -1,6 +1,6 @@
 """What a proof proves, as JSON with the keys of the other verbs and as lines for people, and what is wrong with one.
 
-Apart from `proof`, which finds and writes files; apart from `queries.inspector`, since a proof is checked without a
+Apart from `proof`, which finds and writes files; apart from `queries.chain_queries`, since a proof is checked without a
 node.
 """
 

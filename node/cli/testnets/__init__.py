@@ -1,1 +1,1 @@
-"""State the package's job."""
+"""The commands of `bflnode testnet`. Start at `group`."""

@@ -1,1 +1,1 @@
-"""State the package's job."""
+"""The members' decisions: reviewing, signing, storing and exchanging them."""

@@ -2,7 +2,7 @@
 
 The files come from an upload, from `decision add`, or from any tool that copies them there. They are verified whenever
 they are read, and copies of one decision count as one, with all their approvals. No peer can put a file there.
-The open ones of `sent_decisions` are pending too, and count as further copies.
+The open ones of `sent` are pending too, and count as further copies.
 """
 
 from contextlib import suppress

@@ -1,6 +1,6 @@
 """Upgrading a running chain, as its operators do it: what changes, and approvals as files that are put together.
 
-The rule itself is in `bflnode.consensus.governance.upgrade`; the verbs are `commands.ledger.upgrade`'s.
+The rule itself is in `bflnode.consensus.governance.upgrade`; the verbs are `cli.chain.upgrade`'s.
 """
 
 import ast

@@ -1,1 +1,1 @@
-"""The privacy ledger: budgets, the history of releases, and their recovery from the chain."""
+"""Privacy accounting: budgets, the history of releases, and their recovery from the chain."""

@@ -1,1 +1,1 @@
-"""State the package's job."""
+"""The node's health checks, and its log of rounds. Start at `monitor`."""

@@ -1,7 +1,7 @@
 """Whether a node does its job: findings from its failing duties, its account, and the outcomes of its tasks.
 
-Pure, like `health`, which covers consensus and the machine. A problem makes the node not ready. A warning does not: it
-reports a failure that is over, may not repeat, or is another operator's.
+Pure, like `findings`, which covers consensus and the machine. A problem makes the node not ready. A warning does not:
+it reports a failure that is over, may not repeat, or is another operator's.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

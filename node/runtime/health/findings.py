@@ -1,7 +1,7 @@
 """What is wrong with a running node: the cause, whose it is, what to do, and when it goes on by itself.
 
 Pure: facts in, findings out. `health`, `/readyz`, the doctor, `status` and the log all say these, so a sentence is
-written here once. `health_monitor` looks for the facts. No finding is no promise: it is what this node can
+written here once. `monitor` looks for the facts. No finding is no promise: it is what this node can
 know, which is why a text names what it was concluded from.
 
 A chain stands still when its next block is late. One is due when a transaction waits, a deadline has passed or the

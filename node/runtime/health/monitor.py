@@ -1,7 +1,7 @@
 """Looks at a running node, now and again, and says once when something begins to be wrong and once when it ends.
 
 What belongs here: collecting the facts, some of which only show over time, and the lines in the log. What follows from
-the facts is in `health` and `duty_health`.
+the facts is in `findings` and `duty_health`.
 """
 
 import logging

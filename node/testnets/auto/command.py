@@ -1,4 +1,4 @@
-"""Writes a trial's options as a command line. It is the inverse of `testnet_options.parse_options`."""
+"""Writes a trial's options as a command line. It is the inverse of `cli.testnets.options.parse_options`."""
 
 import shlex
 from pathlib import Path

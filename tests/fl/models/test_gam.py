@@ -178,6 +178,6 @@ def test_personalising_ignores_broken_terms():
 
 
 def test_predicting_explaining_and_drawing_import_no_torch():
-    modules = ("fl.serving.site_model", "fl.serving._gam_reasons", "fl.serving._gam_terms", "node.pages._curves")
+    modules = ("fl.serving.site_model", "fl.serving.gam_reasons", "fl.serving.gam_terms", "node.dashboard.curves")
     code = f"import sys, {', '.join(f'bflnode.{name}' for name in modules)}; sys.exit('torch' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -256,7 +256,7 @@ def test_table_refuses_unsorted_and_repeated_names() -> None:
 def test_modules_a_node_needs_without_training_do_not_import_torch() -> None:
     code = (
         "import sys; "
-        "from bflnode.fl.aggregate import prototypes; from bflnode.fl.data import partition, samples; "
+        "from bflnode.fl.aggregate import paa_prototypes; from bflnode.fl.data import partition, samples; "
         "from bflnode.fl.loaders import datasets; from bflnode.fl.models import architectures; "
         "from bflnode.fl.tensors import arithmetic, weights; "
         "architectures.architecture('resnet18/3x32x32/10').initial_weights(0); "

@@ -509,7 +509,7 @@ def test_a_changing_mask_gets_a_warning_with_advice_that_works(tmp_path, capsys,
         return slope_step(model, [batch[0] * model.mask, batch[1]])
 
     task = Task(tmp_path, build, (X, X), step=step)
-    task.call("train.own_trial:try_training", {})
+    task.call("train.own_check:try_training", {})
     assert ("persistent=False" in capsys.readouterr().err) == warns
     task.train()
     assert ("mask" in task.weights) == persistent

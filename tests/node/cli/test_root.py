@@ -80,7 +80,7 @@ def test_every_verb_is_in_the_reference() -> None:
 @pytest.mark.parametrize(
     ("modules", "heavy"),
     [
-        pytest.param("node.cli", "torch libp2p trio numpy pydantic plyvel httpx nacl rich", id="help"),
+        pytest.param("node.cli.root", "torch libp2p trio numpy pydantic plyvel httpx nacl rich", id="help"),
         pytest.param(
             "node.queries.reader, node.queries.dispatch, node.testnets.processes", "torch libp2p", id="a stopped home"
         ),

@@ -52,7 +52,7 @@ def test_an_integer_is_always_a_height(chain):
 
 def test_a_height_that_also_begins_an_id_says_so(chain, monkeypatch):
     home, _ = chain
-    for module in ("queries.inspector", "queries.references", "commands.ledger.chain"):
+    for module in ("queries.chain_queries", "queries.references", "cli.chain.blocks"):
         monkeypatch.setattr(f"bflnode.node.{module}.MIN_PREFIX", 2)  # spares a chain of thousands of blocks
     prefixes = {block["height"]: block["id"][:2] for block in read("chain", "list", "--count", 100, "--home", home)}
     shown = (run("block", one, "--home", home, "--json") for one in prefixes.values() if one >= "10" and one.isdigit())

@@ -56,7 +56,7 @@ def mistakes(default: object) -> tuple[str, ...]:
 
 
 def file_models() -> Iterator[type[BaseModel]]:
-    for module in ("node.experiments.file", "node.founding.network_file", "node.testnets._trial_task"):
+    for module in ("node.experiments.file", "node.membership.founding.network_file", "node.testnets.trial_task"):
         import_module(f"bflnode.{module}")
     yield import_module("bflnode.fl.tables.schemas.mapping_entries")._Entries
     yield import_module("bflnode.node.experiments.file").MethodEntry

@@ -126,5 +126,5 @@ def showing_the_chain(monkeypatch, hospital):
             recover(store, hospital().context, is_final=False)
         return store, hospital().context, []
 
-    for module in ("importing", "datasets"):
+    for module in ("importing.dataset", "datasets"):
         monkeypatch.setattr(f"bflnode.node.actions.{module}.open_datasets", open_datasets)

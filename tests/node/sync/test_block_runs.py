@@ -197,9 +197,7 @@ async def test_the_signer_guard_sees_every_block_of_a_run(tmp_path, writes, abse
 
 @pytest.mark.slow
 async def test_a_node_that_is_killed_at_the_write_of_a_run_has_all_of_it_or_nothing(one_by_one, source, newcomer):
-    script = (
-        "from bflnode.node.chain import chain; chain.MAX_RUN_S = 600; from bflnode.node.cli.root import main; main()"
-    )
+    script = "from bflnode.node.chain import live; live.MAX_RUN_S = 600; from bflnode.node.cli.root import main; main()"
     async with opened([source]) as [peer]:
         address = peer.network.addresses[0]
         command = [sys.executable, "-P", "-c", script, "start", "--home", str(newcomer.root), "--peer", address]

@@ -91,7 +91,7 @@ def test_ctrl_c_while_the_program_loads_is_no_traceback(
         def main(self) -> None:
             raise KeyboardInterrupt
 
-    monkeypatch.setitem(sys.modules, "bflnode.node.cli", Interrupted())  # type: ignore[arg-type]  # for a module
+    monkeypatch.setitem(sys.modules, "bflnode.node.cli.root", Interrupted())  # type: ignore[arg-type]  # for a module
     with pytest.raises(SystemExit, match="130"):
         __main__.main()
     assert capsys.readouterr().err == "bflnode: interrupted\n"

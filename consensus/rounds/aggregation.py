@@ -18,11 +18,11 @@ from bflnode.consensus.state.task_tables import ClusterHistory
 from bflnode.consensus.state.workspace import Workspace
 from bflnode.consensus.validators.leaders import head_start_ms
 
+from .aggregator_race import require_place
 from .clustering.base_models import allowed_clusters
 from .clustering.cluster_count import cluster_updates, round_history
 from .clustering.roster import Roster, result_source, round_roster
 from .clustering.spectral import centroids, cluster, matrix_from_triangle
-from .election import require_place
 from .screening.verdicts import claimed_verdicts
 from .sums import accept_sum, state_among, sum_outputs
 

@@ -12,8 +12,9 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.state.workspace import EventKind, Workspace
 from bflnode.consensus.validators.leaders import head_start_ms
 
+from .cacc_packing_queue import miss_turn
 from .copies import remember_models
-from .election import miss_turn, with_election
+from .election import with_election
 from .settlement import void
 from .stragglers import restart
 
@@ -95,7 +96,7 @@ def replace_aggregator(work: Workspace, current: LearningRound, why: str) -> Lea
 
 
 def has_places(work: Workspace, current: LearningRound) -> bool:
-    """Whether aggregators may act a head start apart, and not one until its time is over; see `election`."""
+    """Whether aggregators may act a head start apart, and not one until its time is over; see `aggregator_race`."""
     return head_start_ms(work.rules, work.task(current.slot.task)) is not None
 
 

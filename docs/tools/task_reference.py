@@ -43,7 +43,7 @@ FEATURES: Mapping[str, Mapping[str, Any]] = {
 def current_page() -> str:
     """The page as it should be."""
     page = PAGE.read_text(encoding="utf-8")
-    for source, rows in (("venues", _default_rows()), ("conflicts", _feature_rows())):
+    for source, rows in (("entry_points", _default_rows()), ("conflicts", _feature_rows())):
         before, marker, rest = page.partition(f"<!-- Generated from node/tasks/{source}.py. -->\n\n")
         assert marker, f"{PAGE} has lost its marker for {source}"
         page = before + marker + _table(*rows) + re.sub(r"\A(\|.*\n)*", "", rest)

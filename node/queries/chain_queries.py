@@ -27,8 +27,8 @@ from bflnode.consensus.codec.types import AccountId, BlobId, BlockId, Hash, Tran
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.governance.votes import decision_votes
+from bflnode.consensus.rounds.cacc_packing_queue import packing_queue
 from bflnode.consensus.rounds.duties import last_part, last_settled
-from bflnode.consensus.rounds.election import packing_queue
 from bflnode.consensus.rounds.registration import newcomers_base
 from bflnode.consensus.rounds.screening.verdicts import after_screening
 from bflnode.consensus.state.archive import History

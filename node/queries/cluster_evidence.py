@@ -14,6 +14,7 @@ from bflnode.consensus.chain.task import Aggregation, LearningRound, SettledRoun
 from bflnode.consensus.chain.terms import Election, has_group_models, has_stable_groups
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.rounds.cacc_packing_queue import queue_entrants
 from bflnode.consensus.rounds.clustering.base_models import FIRST_SPLIT_ROUND, allowed_clusters, successors
 from bflnode.consensus.rounds.clustering.cluster_count import (
     PEER_WEIGHT,
@@ -28,7 +29,6 @@ from bflnode.consensus.rounds.clustering.spectral import (
     matrix_from_triangle,
     members_by_label,
 )
-from bflnode.consensus.rounds.election import queue_entrants
 from bflnode.consensus.state.membership import current_key
 from bflnode.consensus.state.tables import SETTLED, settled_key
 from bflnode.consensus.state.task_tables import ClusterHistory

@@ -27,8 +27,8 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId, BlobId, ChainId, Hash, TransactionId
 from bflnode.consensus.economy.reputation import POINT
 from bflnode.consensus.economy.round_pay import expected_division
+from bflnode.consensus.rounds.aggregator_race import race_weight
 from bflnode.consensus.rounds.clustering.spectral import matrix_from_triangle
-from bflnode.consensus.rounds.election import race_weight
 from bflnode.consensus.rounds.screening.label_check import label_report
 from bflnode.consensus.rounds.screening.verdicts import after_screening, verdicts_of
 from bflnode.consensus.rounds.sums import has_failed

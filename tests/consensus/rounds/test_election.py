@@ -10,8 +10,8 @@ from bflnode.consensus.chain.task import MAX_PLACES, Candidate, Phase, TaskStatu
 from bflnode.consensus.chain.terms import Election
 from bflnode.consensus.chain.transaction import Fault
 from bflnode.consensus.codec.types import TOKEN
+from bflnode.consensus.rounds.aggregator_race import race_weight
 from bflnode.consensus.rounds.duties import Aggregate
-from bflnode.consensus.rounds.election import race_weight
 from bflnode.consensus.validators.leaders import HEAD_STARTS, draw_aggregators
 from tests.consensus.economy.contract_harness import TERMS, ordered
 from tests.consensus.harness import Harness, at_phase, opened

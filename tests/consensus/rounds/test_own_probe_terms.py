@@ -8,7 +8,7 @@ from bflnode.consensus.chain.genesis import GenesisError, validate_genesis
 from bflnode.consensus.chain.specification import ProbeMode
 from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.chain.terms import BFLN_TERMS, FOURTH_TRAINING_VERSION, Election, Screen, terms_faults
-from bflnode.consensus.rounds.election import packing_queue
+from bflnode.consensus.rounds.cacc_packing_queue import packing_queue
 from bflnode.consensus.state.tables import all_tasks
 from tests.consensus.harness import Harness, opened
 from tests.consensus.setups import SPECIFICATION

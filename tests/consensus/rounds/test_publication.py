@@ -13,8 +13,8 @@ from bflnode.consensus.codec.types import TOKEN, BlobId
 from bflnode.consensus.economy.payout_check import due_round, first_wrong, stated_round
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.ledger import next_deadline_ms
+from bflnode.consensus.rounds.cacc_packing_queue import packing_queue
 from bflnode.consensus.rounds.duties import UnsealData
-from bflnode.consensus.rounds.election import packing_queue
 from bflnode.consensus.rounds.publication import PUBLISHING_PRICE, publishing_price
 from bflnode.consensus.state.tables import TASKS, current_round
 from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, TASK_QUEUES, VALUING, ShapleyValue

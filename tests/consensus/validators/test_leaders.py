@@ -12,7 +12,7 @@ from bflnode.consensus.chain.task import LINE_LENGTH, Phase
 from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
-from bflnode.consensus.rounds.election import packing_queue
+from bflnode.consensus.rounds.cacc_packing_queue import packing_queue
 from bflnode.consensus.state.tables import all_tasks, current_queue, current_validators, running_rounds, task_beacon
 from bflnode.consensus.validators.leaders import current_leader, draw_aggregators, in_turn, leader
 from tests.consensus.harness import Harness, at_phase, opened

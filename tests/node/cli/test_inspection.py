@@ -6,7 +6,7 @@ import shlex
 import pytest
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.rounds.election import packing_queue
+from bflnode.consensus.rounds.cacc_packing_queue import packing_queue
 from bflnode.node.cli.console import output
 from bflnode.node.config.account_names import add_names
 from bflnode.node.reports.record_text import SETTING_KEYS

@@ -17,10 +17,26 @@ from types import ModuleType
 MOVED: dict[str, dict[str, str]] = {
     "fl.loaded_model": {"LoadedModel": "fl.serving.loaded_model"},
     "fl.manifest": dict.fromkeys(("EncoderSpec", "Preprocessing"), "fl.data.manifest"),
+    "fl.methods._bfln": {"Bfln": "fl.methods.bfln"},
+    "fl.methods._mechanism": {"Mechanism": "fl.methods.mechanism"},
+    "fl.methods._wang": {"Wang": "fl.methods.wang"},
+    "fl.methods.method": {
+        "Gathered": "fl.methods.method:AggregationInput",
+        "Given": "fl.methods.method:AggregationResult",
+        "Local": "fl.methods.method:ClientContext",
+        "Sent": "fl.methods.method:ClientUpdate",
+    },
+    "fl.models._gam": dict.fromkeys(("Column", "Gam", "Pair", "gam_outputs"), "fl.models.gam"),
     "fl.networks": dict.fromkeys(("Classifier", "CnnRepresentation", "MlpRepresentation"), "fl.models.networks"),
+    "fl.serving._model_base": {"ModelBase": "fl.serving.model_base"},
+    "fl.sums.analyses": {},
+    "fl.sums.analyses.regressions": {},
+    "fl.sums.analyses.regressions.inference": {"InferenceError": "fl.analyses.regressions.inference"},
     "fl.support.labelled": dict.fromkeys(("Frame", "Series"), "studies"),
     "fl.tables.columns": dict.fromkeys(("CategoryColumn", "NumberColumn", "TargetClass"), "fl.tables.schemas.columns"),
     "fl.tables.schema": {"Schema": "fl.tables.schemas.schema"},
+    "node.reports.result_table": {"ResultTable": "node.support.result_table"},
+    "node.reports.statement": {"Statement": "node.api.statement"},
 }
 """By stored module and name, the present `module`, or `module:name` after a renaming. All are below `bflnode`.
 

@@ -1,6 +1,6 @@
 """Makes a release's `pickles.tar.xz`: the two kinds of stored file that name bflnode's internal modules.
 
-`freeze.py` runs this with the packages of the version to be frozen, which may be any since 0.2.0.
+`freeze.py` runs this with the packages of the version to be frozen.
 
     NAME.pt         the `torch.save` of each model in `MODELS` that the release can load and pickle
     NAME.csv        some rows for a model of a table
@@ -28,9 +28,7 @@ from click.testing import CliRunner
 from torch import nn
 
 import bflnode
-
-with suppress(ImportError):  # 0.2.0 has no such module, and writes no recipes
-    from bflnode.models import Architecture, architecture, get_tensors
+from bflnode.models import Architecture, architecture, get_tensors
 
 PUBLIC_MODULES = ("bflnode", *(f"bflnode.{name}" for name in ("client", "datasets", "methods", "models", "studies")))
 
@@ -54,8 +52,7 @@ MODEL_CLASSES = ("LoadedModel", "TableModel", "SklearnEstimator")
 """The objects that a user can pickle. With their subclasses, they lead to all others."""
 
 UNSAVED = re.compile(
-    r"\.(export|_export_\w+|_graph_inputs|standalone|site_model|program|prior|methods|train|dp|simulation|runner)\b"
-    r"|\.own_network\b|\.architectures\b"
+    r"\.(export|standalone|site_model|prior|methods|train|dp|linkage|simulation|runner|own_network|architectures)\b"
 )
 """Modules and classes that serve exports or training. No loaded model holds their objects."""
 
@@ -151,7 +148,7 @@ def picklable_members():
     for module in modules:  # the functions that a pickle may name: a recipe's restorers, and those of a `TableModel`
         if module.__name__.endswith("recipes._pickling"):
             found |= {module._new, module._found, module._imported}
-        if module.__name__.endswith("_table_outputs"):
+        if module.__name__.endswith("sums.table_outputs"):
             found |= set(module.OUTPUTS.values())
     return found
 

@@ -125,9 +125,9 @@ def labels(*patterns):
 
 
 def test_a_decisions_warnings_have_the_label_by_which_pages_and_commands_find_them():
-    writers = ("queries/decisions.py", "stewardship/decisions.py", "stewardship/lapsed_requests.py")
+    writers = ("queries/decisions.py", "membership/decisions/review.py", "membership/decisions/lapsed_requests.py")
 
-    assert labels(*writers, "stewardship/revocations.py", "commands/ledger/decision.py") == {"WARNING"}
+    assert labels(*writers, "membership/decisions/revocations.py", "cli/chain/decision.py") == {"WARNING"}
 
 
 def test_a_plans_warnings_have_the_label_by_which_a_study_selects_them():

@@ -20,7 +20,7 @@ from tests.contrib.test_recipe_sandbox import skip_without_bubblewrap
 from tests.node.command_line import run
 
 from .pickles import outputs_of
-from .released import FORMAT_4, FORMAT_6, RELEASES
+from .released import FORMAT_4, FORMAT_6, PACKAGES, RELEASES, REPOSITORY
 
 WITH_PICKLES = RELEASES[1:]
 """The first release had no `load_model`."""
@@ -66,6 +66,14 @@ def test_the_table_has_only_paths_that_a_release_can_have_stored():
     listed = {f"bflnode.{module}:{name}" for module, names in stored_paths.MOVED.items() for name in names}
 
     assert listed - paths == set()
+
+
+def test_only_modules_that_pickles_name_start_with_an_underscore():
+    stored = {path.partition(":")[0] for path in released(RELEASES[-1])["paths"]}
+    files = (file for package in PACKAGES for file in (REPOSITORY / package).rglob("_[!_]*.py"))
+    modules = {".".join(("bflnode", *file.relative_to(REPOSITORY).with_suffix("").parts)) for file in files}
+
+    assert modules - stored == set()
 
 
 @pytest.mark.slow

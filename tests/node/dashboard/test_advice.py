@@ -11,7 +11,7 @@ from bflnode.node.privacy.disclosure.differencing import _ACCEPT
 
 def test_each_reworded_phrase_is_part_of_a_message():
     node = Path(advice.__file__).parents[1]
-    files = (*node.glob("privacy/**/*.py"), *node.glob("stewardship/*.py"))
+    files = (*node.glob("privacy/**/*.py"), *node.glob("owner/*.py"), *node.glob("membership/decisions/*.py"))
     parts = (part for file in files for part in ast.walk(ast.parse(file.read_text())))
     texts = "\n".join(str(part.value) for part in parts if isinstance(part, ast.Constant))
 

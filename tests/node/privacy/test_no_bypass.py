@@ -45,17 +45,17 @@ WITHOUT_DATA = (
 
 BLOB_WRITERS = {
     "through the gate": "context._release output_steps.release",
-    "received from peers": "bundles._store exchange._store_verified state_sync._keep",
-    "aggregates of revealed models": "precomputation.store _repair._recompute",
-    "a result's files, from another home of the same testnet": "_repair._supply",
+    "received from peers": "bundles._store blob_exchange._store_verified state_sync._keep",
+    "aggregates of revealed models": "precomputation.store repair._recompute",
+    "a result's files, from another home of the same testnet": "repair._supply",
     "task files, gated by `task_files`": "homes._make_genesis initialisation._write joining.join "
-    "introducing._store network_file.kept_copy publishing._keep_files testnet.prepare",
-    "a draft's manifest, schema and plan, which have no records": "_own_dataset._draft_view",
+    "introducing._store network_file.kept_copy publish._keep_files testnet.prepare",
+    "a draft's manifest, schema and plan, which have no records": "site_dataset._draft_view",
     "a trial's sealed validation set, whose records are in no home or have passed the gate": (
         "validation.store_validation"
     ),
     "other objects with such a method": "peers._welcome pool.__init__ message_filter._receive_late message_filter.end "
-    "following._append streams.push synchroniser._ask_in_turn synchroniser._use worker._watch journal.__init__ "
+    "following._append streams.push block_sync._ask_in_turn block_sync._use main._watch journal.__init__ "
     "journal.write",
 }
 

@@ -1,4 +1,4 @@
-"""Chooses the method of a `SumTask`. Each function raises `ValueError` for a task that cannot run."""
+"""Selects the engine that implements a `SumTask`'s method. Each function raises `ValueError` if the task cannot run."""
 
 from functools import lru_cache
 

@@ -1,7 +1,7 @@
-"""How torch is brought into a process: what to import ahead of a fork, its threads, and how it lacks memory.
+"""Process setup for torch: preloading before a fork, thread counts, and GPU and out-of-memory detection.
 
-Importing torch costs seconds and 280 MiB, so this module doesn't: a process pays when it first trains, or a
-fork server pays once for all of its children.
+Importing torch costs seconds and 280 MiB, so this module defers it until a process first trains, or until a fork
+server preloads it once for all of its children.
 """
 
 import gc

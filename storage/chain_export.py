@@ -1,11 +1,11 @@
-"""A chain in one file, to carry it elsewhere: the blocks of a range of heights, each with its commit.
+"""The file format of `chain export`: an archive of the blocks in a range of heights, each with its commit.
 
     archive = magic  [u32 version][32 bytes chain id][u64 first height][u64 last height]  frame*
     frame   = [u32 length][canonical block][u32 length][canonical commit]                 big-endian
 
-One frame for each height, ascending. It is written and read in one pass, a frame at a time, so it may be a pipe and as
-long as it likes. The head says how many blocks follow: a file that was cut off is noticed even between two frames.
-Nothing in an archive is believed: this module reads records, whether they are a chain is for whoever imports them.
+There is one frame per height, in ascending order. Frames are streamed in one pass, so an archive may be a pipe, and may
+have any length. The header gives the number of blocks, so truncation is detected even between two frames. An archive is
+untrusted input: this module only decodes the records, and the importer must verify that they form a valid chain.
 """
 
 import struct

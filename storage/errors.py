@@ -1,6 +1,6 @@
-"""The disk's faults, in words for a person: which path, what happened, what to do next.
+"""Storage errors, whose messages name the path, the cause and the remedy, and the query for free disk space.
 
-Only errors live here. A peer's fault is `bflnode.consensus.codec.rejection.Rejection`, our own an assertion.
+A peer's fault raises `bflnode.consensus.codec.rejection.Rejection` instead, and a bug fails an assertion.
 """
 
 import errno
@@ -8,6 +8,9 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+UNLIMITED_BYTES = 2**62
+"""Stands for the free space of a disk without a size limit."""
 
 
 class StorageError(Exception):
@@ -95,10 +98,6 @@ def from_os_error(path: Path, doing: str, error: OSError) -> StorageError:
     """
     remedy = _REMEDIES.get(error.errno or 0, "Check the disk and the path, then start again")
     return StorageError(path, f"{doing} failed: {error.strerror or error}", remedy)
-
-
-UNLIMITED_BYTES = 2**62
-"""Stands for the free space of a disk without a size limit."""
 
 
 def free_bytes(path: Path) -> int:

@@ -69,14 +69,13 @@ class Weighting(IntEnum):
 
 
 class StrategyId(IntEnum):
-    """What becomes of the clients' models. Clusters elect the queue and decide the pay under each of them."""
+    """The on-chain id of an aggregation strategy. Under each one, clusters decide the packing queue and the pay."""
 
     PAA = 0
-    """BFLN's: a model for each cluster, combined of its members'."""
+    """Prototype-based aggregation (BFLN, section 4.2): each cluster's model is the aggregate of its members' models."""
     PRIOR_ROWS = 1
-    """Each row of the decision layer combined of those who hold its class, the rest of everybody's and the cluster's.
-
-    Clients train with the logarithm of their own class shares added to the logits; it never leaves them.
+    """Each row of the classifier head is aggregated over the clients that hold its class. The other tensors mix the
+    global and the cluster's aggregate. Clients train with logit adjustment by their label prior, which stays local.
     """
 
 
@@ -90,7 +89,7 @@ class Similarity(IntEnum):
 
 
 class AggregationFunctionId(IntEnum):
-    """How one model is made of several; the arithmetic is in `fl.aggregate.robust`."""
+    """The on-chain id of an aggregation function: the mean or a robust alternative; see `fl.aggregate.robust`."""
 
     MEAN = 0
     """FedAvg's mean: the only one that takes weights."""

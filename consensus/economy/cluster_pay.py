@@ -1,12 +1,12 @@
-"""BFLN's incentive in integers: how the reward of one learning round is divided (BFLN, section 4.3.1, eq. 7-9).
+"""BFLN's incentive mechanism: divides a learning round's reward by cluster size (BFLN, section 4.3.1, eq. 7-9).
 
-Here belongs the arithmetic alone. Who was included, which escrow pays and whose account is credited does not.
+This module has only the integer arithmetic. Callers decide who is included, and move the tokens.
 
 With cluster sizes n_1..n_j of N included clients, the reward R in micro-tokens and S = sum n_i^rho, a member of a
 cluster of n_i gets Gamma(n_i) / n_i = R * n_i^(rho-1) / S and pays the aggregator kappa / N = R / (S * N), both rounded
-down. What rounding down leaves of R, the dust, goes to the aggregator, so that the payouts sum to R exactly.
+down. The rounding remainder (dust) goes to the aggregator, so that the payouts sum to R exactly.
 
-A net amount can't be negative: n_i >= 1 and rho >= 1 give R * n_i^(rho-1) >= R, N >= 1 gives R / (S * N) <= R / S, and
+A net amount cannot be negative: n_i >= 1 and rho >= 1 give R * n_i^(rho-1) >= R, N >= 1 gives R / (S * N) <= R / S, and
 rounding down keeps the order; so fee <= R // S <= gross.
 """
 

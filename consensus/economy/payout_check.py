@@ -1,10 +1,8 @@
-"""Whether the numbers of a payout are what the rules give, from what the state keeps of it for ever.
+"""Payout verification: recomputes a round's payout or a task's Shapley payout from the state's permanent records.
 
-A payout is a learning round's, or that of a task whose models have been valued. Its numbers have names: what is
-*stated* is compared with what is *due*, and the first difference is what is wrong. Facts such as a client's standing or
-a loss are stated too: they can be compared with what executing the blocks gives.
-
-What belongs here: numbers out of one state. Whoever has the blocks finds more (`bflnode.node.audit.payouts`).
+A payout is a mapping of named numbers. The recorded (*stated*) numbers are compared with the recomputed (*due*) ones,
+and the first mismatch is reported. Inputs such as reputation scores and losses are stated too, but checking them needs
+more than one state: `bflnode.node.audit.payouts` does so by re-executing the blocks.
 """
 
 from collections.abc import Mapping
@@ -28,7 +26,7 @@ Numbers: TypeAlias = Mapping[str, int]
 
 
 class PayoutMismatch(NamedTuple):
-    """A number of a payout that isn't what it should be; None where there should be none, or is none."""
+    """A payout's number whose recorded value differs from the recomputed one. None means that a side lacks it."""
 
     name: str
     due: int | None

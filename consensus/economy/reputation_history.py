@@ -1,6 +1,6 @@
-"""How a requester's book came to be what it is: which of its tasks have shown what of an account.
+"""Reputation history: reconstructs how each of a requester's tasks changed an account's reputation.
 
-A book keeps sums. Here their parts are found again in what is kept of every task, for people: no rule reads it.
+The reputation table stores only totals, so the steps are derived from the tasks' records. No consensus rule reads them.
 """
 
 from collections.abc import Mapping, Sequence

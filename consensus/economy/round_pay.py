@@ -1,7 +1,6 @@
-"""How the reward of a settled learning round is divided, by whatever the task's terms say.
+"""Divides a settled learning round's reward by the pay rule in the task's terms: `cluster_pay` or `shapley_pay`.
 
-The ledger pays by this, and whoever audits a chain recomputes it from the archived round alone.
-The formulas are in `cluster_pay` (BFLN's) and `shapley_pay` (by reputation and worth).
+The ledger pays this division, and auditors recompute it from the archived round alone.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -55,7 +54,7 @@ def pay_of(terms: Terms | None) -> Pay:
 
 
 def pays_by_shapley(terms: Terms | None) -> bool:
-    """Whether clients are paid by reputation and worth, and not by clusters."""
+    """Whether clients are paid by reputation and Shapley value, instead of by cluster size."""
     return terms is not None and terms.pay is Pay.SHAPLEY
 
 

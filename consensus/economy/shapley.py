@@ -1,11 +1,11 @@
-"""Which coalitions of a task's clients are asked for, and what each client was worth, given their losses.
+"""Approximate Shapley values (Wang et al., section 3.2, eq. 2): the coalitions to evaluate, and the contributions.
 
-A coalition's loss is that of the common model which its members make when everybody else sent back what it started
-from. A client's value in a learning round is the mean of what it gains alone and of what it adds as the last one: the
-Shapley value wherever clients interact in pairs (Wang et al., eq. 2), for two losses a client.
+A coalition's loss is that of the global model when only its members' updates are applied, and all others are zero. A
+client's contribution in a round is the mean of its standalone gain and its leave-one-out gain. This needs two losses
+per client, and equals the exact Shapley value if clients interact only in pairs.
 
-Computing centre, committee and ledger ask here, so that only losses stand on chain. What belongs here: integers from
-integers. What doesn't: computing a loss, which `fl.aggregate.coalitions` does, and paying, which `shapley_pay` does.
+The computing centre, the committee and the ledger share this integer arithmetic, so only losses need to go on chain.
+`fl.aggregate.coalitions` computes the losses, and `shapley_pay` the payouts.
 """
 
 import struct
@@ -113,12 +113,12 @@ def is_complete(rounds: Sequence[RoundPlayers], losses: bytes) -> bool:
 def approximate_shapley_values(
     rounds: Sequence[RoundPlayers], losses: bytes, unpaid: Unpaid = ()
 ) -> dict[AccountId, int]:
-    """What each client of the valued rounds was worth over the task, in micro-nats; the sum is halved, rounded down.
+    """Each client's contribution to a task, in micro-nats: half the sum of its `gains`, rounded down.
 
     Args:
-        rounds: players of the valued rounds.
-        losses: complete ones.
-        unpaid: the models whose gains do not count.
+        rounds: the clients of each evaluated round.
+        losses: the packed losses of all `coalitions`.
+        unpaid: the unchanged models, whose gains do not count.
     """
     twice = dict.fromkeys((account for players in rounds for account in players), 0)
     for gain in gains(rounds, losses, unpaid):

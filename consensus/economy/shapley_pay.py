@@ -1,10 +1,8 @@
-"""How the money of a contract is divided that is paid by reputation and by what models were worth.
+"""Payouts by reputation and Shapley value (Wang et al., section 3.2, eq. 3). BFLN's formula is in `cluster_pay`.
 
-A learning round's reward has four parts, agreed in the terms. At its end the reputation's goes to the included clients
-and the aggregator gets its own; the value's and the computing centre's are reserved until the task has been valued.
-
-What belongs here: the arithmetic alone, in integers. Whose account is credited, and when, does not.
-BFLN's formula is in `cluster_pay`.
+The task's terms split each round's reward into four parts. The included clients' reputation part and the aggregator's
+part are paid when the round ends. The Shapley part and the computing centre's part are reserved until the task's
+contributions have been evaluated. This module has only the integer arithmetic; callers move the tokens.
 """
 
 from collections.abc import Sequence
@@ -71,9 +69,9 @@ def net_round_pay(specification: TaskSpecification, terms: Terms | None, registe
 
 
 def fallback_pay(terms: Terms, reward: Amount, clients: int) -> Amount:
-    """What each client gets whose model was available, in a learning round that nobody has aggregated.
+    """The pay of each client whose model was available, in a learning round that ended without an aggregation.
 
-    Clients alone have worked: they share their parts of the reward alike, and the others stay in the escrow.
+    Only the clients have worked, so they share the clients' parts of the reward equally. The rest stays in the escrow.
     """
     parts = terms.value + terms.reputation if terms.pay is Pay.SHAPLEY else WHOLE
     return reward * parts // WHOLE // clients

@@ -1,14 +1,13 @@
-"""The valuing of a task that has learned: how far it is, and what ends each stage.
+"""The state machine of contribution evaluation, which follows a task's last round (Wang et al., sections 3.1 and 3.2).
 
-    UNSEAL -key-> VALUE -losses-> JUDGE -good-> DONE, paid by worth
-       └ no key     │ └ none, or bad: the next centre ┘
-                    └ no centre is left: both are DONE, paid by rounds included
+    UNSEAL -key-> VALUE -losses-> JUDGE -accepted-> DONE, paid by Shapley value
 
-It goes on beside other tasks' learning rounds. A block does three things to all valuings, in this order: `advance`
-moves their clock, `apply` takes its transactions, `expire` ends the stages whose time is over. Each centre has one
-chance, so all of it ends within a bounded time, whoever is silent.
+If a computing centre's losses are missing or rejected, VALUE restarts with the next centre. If the validation set's key
+is missing or no centre is left, the evaluation is DONE, and clients are paid by the rounds that included their models.
+Each centre has one attempt, so an evaluation ends in bounded time even if nobody responds.
 
-What the losses are of is in `shapley`, how money is divided in `shapley_pay`.
+Evaluations run concurrently with other tasks' rounds. Each block calls `advance`, `apply` and `expire`, in this order.
+`shapley` defines the losses, and `shapley_pay` the payouts.
 """
 
 from collections.abc import Mapping, Sequence

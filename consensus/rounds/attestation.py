@@ -1,8 +1,8 @@
-"""What the committee's attestations of an aggregation amount to, by stake.
+"""Tallies the committee's attestations of an aggregation, weighted by stake.
 
-More than two thirds that say good settle the learning round, more than a third that say bad hand the job on. More than
-two thirds that found other outputs prove an exact fault, which costs stake; a third could be wrong together with the
-Byzantine ones.
+Approval by more than two thirds settles the learning round. Rejection by more than a third replaces the aggregator.
+Slashing needs more than two thirds that computed different outputs (an *exact fault*), because a tally of only a third
+could consist of Byzantine validators and mistaken honest ones.
 """
 
 from collections.abc import Callable

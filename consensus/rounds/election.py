@@ -1,7 +1,7 @@
-"""Elects the aggregators of a learning round in failover order: by CACC, by the race or by stake.
+"""Aggregator election: the failover order of a learning round, by CACC, by the aggregator race or by stake.
 
-Under CACC the members of `cacc_packing_queue` come first, and a draw by stake fills the other places. In
-`aggregator_race` all places are drawn, by stake and reputation.
+Under CACC (BFLN, section 4.3), the members of `cacc_packing_queue` come first, and a stake-weighted draw fills the
+other places. In `aggregator_race` (Wang et al., section 3.1), all places are drawn, weighted by stake and reputation.
 """
 
 from bflnode.consensus.chain.block import Validator
@@ -23,12 +23,12 @@ from .cacc_packing_queue import packing_queue
 
 
 def elect_aggregators(work: Workspace, task: Task, *, without: AccountId | None = None) -> tuple[AccountId, ...]:
-    """The aggregators of a task's next attempt, the first one first.
+    """Elect the aggregators of a task's next attempt, in failover order.
 
     Args:
-        work: what the block is executed on.
-        task: the task, with that attempt.
-        without: who gets no place.
+        work: the workspace of the block that is being executed.
+        task: the task, whose slot already names that attempt.
+        without: an account to exclude from the election.
     """
     members = tuple(entry for entry in current_validators(work.view).validators if entry.account != without)
     if is_compared_by_recipe(task.specification, task.terms):  # the others may be unable to compute prototypes

@@ -1,6 +1,6 @@
-"""Who aggregates in place of an aggregator that handed in nothing, or nothing good, or is tombstoned.
+"""Aggregator failover: replaces an aggregator that submits no result or a rejected one, or that is tombstoned.
 
-Who is in line at first is said in `election`, when somebody is replaced in `phases`.
+`election` sets the initial failover order, and `phases` decides when an aggregator has failed.
 """
 
 from itertools import dropwhile

@@ -1,8 +1,8 @@
-"""What becomes of a contract's attempt that fails once its models are known: no such learning round ends unpaid.
+"""Retries and fallback pay for a published task's attempt that fails after its models are revealed.
 
-Nobody commits again, since known models could be copied. A further attempt begins at AVAILABLE, with the same models, a
-new committee and new aggregators. After the last one everybody whose model was there in any attempt is paid alike: else
-a requester could have the models, and its tokens back, by a few silent friends.
+Revealed models could be copied, so clients do not commit again. A retry starts at AVAILABLE with the same models, a new
+committee and new aggregators. If the last attempt fails, all clients whose models were available in any attempt are
+paid equally. Otherwise a requester could get the models and a refund by colluding with a few validators that abstain.
 """
 
 from bflnode.consensus.chain.task import Exclusion, LearningRound, Phase, Task

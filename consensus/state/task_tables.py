@@ -76,7 +76,7 @@ class Requester(Record):
 
 @dataclass(frozen=True, slots=True)
 class ReputationEntry(Record):
-    """What one requester's tasks have shown of an account; see `economy.reputation`."""
+    """An account's counts of good and bad tasks with one requester; `economy.reputation` derives its score."""
 
     good: Annotated[int, Between(0, MAX_GOOD)]
     bad: Unsigned
@@ -108,7 +108,7 @@ class Judgement(Record):
 
 @dataclass(frozen=True, slots=True)
 class ShapleyValue(Record):
-    """What a client's models were worth in all, in micro-nats, and what it got for that."""
+    """A client's approximate Shapley value over a whole task, in micro-nats, and the amount paid for it."""
 
     value: Annotated[int, Between(-MAX_INTEGER, MAX_INTEGER)]
     amount: Amount
@@ -116,7 +116,7 @@ class ShapleyValue(Record):
 
 @dataclass(frozen=True, slots=True)
 class ShapleyEvaluation(Record):
-    """The valuing of a task, how far it is and what came of it."""
+    """The progress and the result of a task's contribution evaluation; see `economy.shapley_phases`."""
 
     task: Hash
     stage: Stage
@@ -145,10 +145,10 @@ class Deadline(Record):
 
 @dataclass(frozen=True, slots=True)
 class EvaluationClock(Record):
-    """The one clock of all tasks that are being valued, and their deadlines on it.
+    """The clock that all running contribution evaluations share, and their deadlines on it.
 
-    Apart from `ShapleyEvaluation`, since it changes with each block. The clock is as in `LearningRound`: a block moves
-    it by a bounded step.
+    It is stored apart from `ShapleyEvaluation` because it changes with every block. As in `LearningRound`, a block
+    advances the clock by a bounded step.
     """
 
     header_ms: Milliseconds

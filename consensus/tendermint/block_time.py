@@ -19,14 +19,14 @@ MAX_DOUBLINGS = 40
 
 @dataclass(frozen=True, slots=True)
 class BlockClock:
-    """The time at one node that waits for the next block.
+    """A snapshot of a node's clocks, from which it proposes and checks the next block's timestamp.
 
     Attributes:
-        parameters: of the chain.
-        clock_ms: what the node's clock shows, which may be set.
-        parent_ms: header time of the last block.
-        chain_then_ms: what the chain's clock showed here when that block was decided.
-        passed_ms: what has passed since then, by a clock that nobody sets.
+        parameters: the chain's parameters.
+        clock_ms: the node's wall clock, which may jump.
+        parent_ms: the header time of the last block.
+        chain_then_ms: this node's reading of the chain's clock when that block was decided.
+        passed_ms: the time since that decision, by a monotonic clock.
     """
 
     parameters: Parameters

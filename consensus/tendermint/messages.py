@@ -270,7 +270,7 @@ class RoundStatus(Record):
 
 @dataclass(frozen=True, slots=True)
 class ConsensusStatus(Record):
-    """Where a node is in agreement and what it has, so that others can send what it lacks."""
+    """A node's position in BFT consensus and the proposals and votes that it holds, so that peers can send the rest."""
 
     height: Annotated[int, Between(1, MAX_HEIGHT)]
     round: Annotated[int, Between(0, MAX_ROUND)]

@@ -39,7 +39,7 @@ _NO_VOTES = _Slot()
 
 
 class HeightVoteSet:
-    """Counts the votes of one height by stake."""
+    """The prevotes and precommits of all rounds at one height, tallied by stake."""
 
     def __init__(self, validators: ValidatorSet) -> None:
         self._validators = validators

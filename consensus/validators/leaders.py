@@ -158,20 +158,20 @@ def draw_aggregators(
     *,
     length: int = LINE_LENGTH,
 ) -> tuple[AccountId, ...]:
-    """The aggregators of one attempt, the acting one first, then its replacements: at most `length` validators.
+    """Draw an attempt's failover order: the acting aggregator, then its replacements.
 
-    The packing queue comes first; where it is too short, validators follow that are drawn by the beacon, each with a
-    chance in proportion to its stake, anew for each attempt, so that a retry doesn't meet the same dead ones.
+    The packing queue (BFLN, section 4.3) comes first. A stake-weighted draw fills the remaining places. Each attempt
+    has its own draw, so that a retry does not depend on the same offline validators.
 
     Args:
-        queue: the packing queue; members that are no validators are passed over.
-        validators: who can be in line.
-        beacon: in force.
-        slot: of the attempt.
-        earlier: the committee of the attempt before, whose stakes count as they were then: who knows the beacon can't
-            choose them any more. The others are drawn only after those. None is the first edition's way: the
-            validators' stakes, and places by the remainder, which a micro-token more or less changes altogether.
-        length: of the line.
+        queue: the packing queue; members that are not validators are skipped.
+        validators: the eligible validators.
+        beacon: the current random beacon, which seeds the draw.
+        slot: the attempt's slot.
+        earlier: the previous attempt's committee. Its members are drawn first, with the stakes that they had then, so
+            nobody can adjust a stake after seeing the beacon. None selects the first edition's rule: current stakes,
+            and the hash modulo the total stake, where a change of one micro-token changes the whole order.
+        length: the maximum number of aggregators.
     """
     line = list(dict.fromkeys(account for account in queue if account in validators))[:length]
     known = [validator for validator in earlier or () if validator.account in validators]

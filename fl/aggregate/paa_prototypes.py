@@ -1,7 +1,7 @@
-"""Prototype-based aggregation, first half: probe, prototypes and their correlations (BFLN 2024, eq. 1 to 3).
+"""The first half of PAA: the probe, the prototypes and their Pearson correlations (BFLN, section 4.2, eq. 1-3).
 
-Here belong choosing the probe by rule, the sample files in which probes travel, and the integer matrix that goes on
-chain. Clustering that matrix is consensus code. torch is imported only when prototypes are computed.
+This module selects the probe deterministically, and encodes sample files and the on-chain integer matrix. The matrix is
+clustered by `consensus.rounds.clustering.spectral`. torch is imported only when prototypes are computed.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence

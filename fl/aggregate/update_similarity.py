@@ -1,10 +1,9 @@
-"""How alike clients' steps are: what groups them when they differ in what their inputs look like.
+"""The similarity of clients' updates, by which clients are clustered under feature shift. No torch.
 
-Prototypes compare what trained models make of a probe that all see; under a prior that stays local they hardly tell
-groups of turned images apart. Steps do (Sattler et al. 2020, "Clustered Federated Learning", which takes the cosine of
-all of a step): here Pearson's correlation of the representation alone, as PAA takes it of prototypes, so that which
-classes a client has counts less. How much the clusters found differ says how much of everybody's model is good for
-each. No torch.
+With logit adjustment by the local label prior, prototypes barely separate groups with rotated images, but updates do
+(Sattler et al. 2020, "Clustered Federated Learning"). Sattler et al. take the cosine of the whole update. This module
+takes Pearson's correlation, as PAA does, and only of the feature extractor's update, so that label skew matters less.
+The separation of the resulting clusters determines the global model's weight in each cluster model.
 """
 
 from collections.abc import Iterable, Sequence

@@ -1,4 +1,4 @@
-"""The options that every dataset loader takes, and the split into training and test data that they control."""
+"""The options of all dataset loaders, and the train/test split of labelled samples and image folders."""
 
 from dataclasses import dataclass, replace
 from pathlib import Path

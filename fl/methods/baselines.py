@@ -1,4 +1,4 @@
-"""What federated methods are compared with: everybody alone, and all data in one place."""
+"""The baselines for federated methods: local-only training, and centralised training on the pooled data."""
 
 from dataclasses import dataclass
 

@@ -1,4 +1,4 @@
-"""What nodes do with tables: one model for all, trained so that it tells next to nothing about any single sample."""
+"""FedAvg with full-batch DP-SGD: simulates how nodes train a global model on tables with differential privacy."""
 
 from dataclasses import dataclass, replace
 from math import sqrt

@@ -1,4 +1,4 @@
-"""Asks a recipe for a few real training steps before its task is published. The trained weights are dropped."""
+"""The check before publication: runs a few real training steps of a recipe, and discards the trained weights."""
 
 import re
 from collections.abc import Iterator

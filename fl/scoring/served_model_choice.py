@@ -1,4 +1,4 @@
-"""Chooses among a site's models on its test data, and detects a model that has learnt nothing."""
+"""Chooses a site's served model on its test data, and detects a model that is no better than a constant prediction."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -148,11 +148,11 @@ def squared_distance(module: nn.Module, anchor: Mapping[str, torch.Tensor]) -> t
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ProximalObjective:
-    """An objective: cross entropy, and `strength / 2` times the squared distance of a module's parameters from others.
+    """Cross-entropy plus a proximal term, as in FedProx: `strength / 2` times the squared L2 distance from `anchor`.
 
     Attributes:
-        anchor: a module with parameters of the same shapes, which no gradient goes into.
-        strength: 0 or more.
+        anchor: a module with parameters of the same shapes as the trained module's. It receives no gradient.
+        strength: the weight of the proximal term, 0 or more.
     """
 
     anchor: nn.Module

@@ -1,4 +1,4 @@
-"""Finds a task's `InputRecord` in the recipe's process, for the requester and for each site. Imports torch.
+"""Determines a task's `InputRecord` in the recipe's process, for the requester and for each site. Imports torch.
 
 The user's `step`, `collate` or `evaluate` runs only until it first calls the model, so no weight or statistic changes.
 """

@@ -1,4 +1,4 @@
-"""Tries a recipe's own `train` and `evaluate` before its task is published. This runs in the recipe's process."""
+"""The check before publication for a recipe with its own `train` and `evaluate`. This runs in the recipe's process."""
 
 import dataclasses
 from collections.abc import Mapping

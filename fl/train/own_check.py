@@ -1,6 +1,6 @@
-"""Tries a user's code on a few training samples. Importing this imports torch.
+"""The check before publication for a user's model: a dry run on a few training samples. Importing this imports torch.
 
-`Trial` settles the parts of a model's description that only data can tell. `try_training` then takes real training
+`Trial` infers the parts of a model's description that depend on the data. `try_training` then takes real training
 steps, so that a task is refused before any payment if sites would refuse it.
 """
 

@@ -1,16 +1,15 @@
-"""Spectral clustering of clients by a matrix of correlations, in integers: the same labels on every machine.
+"""Deterministic spectral clustering of a correlation matrix (BFLN, section 4.2), and its centroids (section 4.3).
 
-This is a consensus rule: from the matrix that an AGGREGATE transaction carries every node derives the clusters and
-their centroids. Here belong the matrix's byte form, the clustering and the centroids. Where the correlations come from
-(prototypes, Pearson) and what the clusters are good for (averages, payouts, the packing queue) does not.
+This is a consensus rule: every node derives the same clusters and centroids from the matrix in an AGGREGATE
+transaction. The matrix's encoding is also defined here; `fl.aggregate` computes the correlations.
 
-There is no float in this module, not even an intermediate one. Numbers are numpy int64, whose sums don't depend on
-order, thread count, vector width or numpy's version as long as they don't overflow; every product says why it can't.
+The module uses no floating point, even for intermediate values. Numbers are numpy int64, whose sums do not depend on
+order, thread count, vector width or numpy's version unless they overflow; each product says why it cannot overflow.
 
 Fixed point: a *fraction* is an integer in units of 2^-30 ("Q30"). The affinity L = D^-1/2 A D^-1/2 has spectral radius
 at most 1, so every row of L, every unit vector, every rotation and every row of a matrix with orthonormal columns has
-Euclidean norm at most 1 (up to 2^-12 of rounding). By Cauchy and Schwarz each partial sum of a product of two such
-rows is at most 2^60 * (1 + 2^-11) < 2^63, for any number of clients.
+Euclidean norm at most 1 (up to 2^-12 of rounding). By the Cauchy-Schwarz inequality, each partial sum of a product of
+two such rows is at most 2^60 * (1 + 2^-11) < 2^63, for any number of clients.
 """
 
 import hashlib

@@ -83,7 +83,7 @@ def screen_updates(
     variance_exponents: Sequence[int] = (),
     sketches: Sequence[bytes] = (),
 ) -> tuple[ScreenedUpdate, ...]:
-    """The verdicts on the measured updates of `context.sites`. At least one update is always accepted."""
+    """Screen the measured updates of `context.sites`, and return a verdict on each. At least one is always accepted."""
     median, ratios = median_norm(context, norms), _size_ratios(context)
     usual = max(median, context.recent_norm)
     tolerated = max(REJECT_MULTIPLE * usual, PEAK_MULTIPLE * context.peak_norm)

@@ -1,4 +1,4 @@
-"""Reads the statement of an exported graph's input from its file, without torch."""
+"""Reads the description of an exported model's input and output from its `about` metadata, without torch."""
 
 import io
 import zipfile

@@ -1,10 +1,10 @@
-"""A model as a file that other programs run without bflnode, with all that is done to images or rows before it.
+"""Exports a model with its preprocessing, as a file that runs without bflnode. Importing this imports torch.
 
-    torch   a program of `torch.export`, with `about.json` among its extra files
-    onnx    a graph, with the same text as `about` in its metadata
+    torch   a `torch.export` program, with `about.json` among its extra files
+    onnx    an ONNX graph, with the same text as `about` in its metadata
 
-Both give the probability of every class, and contain the task's encoder. A graph cannot tokenize, so a text model has
-its tokenizer beside `about`. Importing this imports torch.
+Both formats contain the task's encoder, and return class probabilities, or the predictions of a numeric target. A graph
+cannot tokenize, so a text model's tokenizer is stored beside `about`.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Exports a built-in model of images or arrays, whose input record decides its input. This imports torch."""
+"""Exports a built-in model of images or arrays. Its input record determines the graph's input. This imports torch."""
 
 from math import prod
 from typing import Any

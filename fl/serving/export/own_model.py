@@ -1,4 +1,4 @@
-"""Exports an own model with the steps between a raw input and its `forward`. This runs in the recipe's process."""
+"""Exports a user's model with the preprocessing before its `forward`. This runs in the recipe's process."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""How a Newton task spreads its privacy budget over its rounds. Light to import, and needs no schema."""
+"""The allocation of a Newton task's privacy budget to its rounds. This is cheap to import, and needs no schema."""
 
 FIRST_SHARE = 0.1
 """The first round's part of the privacy budget. Its sums set the starting point, and are not averaged."""

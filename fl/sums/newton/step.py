@@ -1,4 +1,4 @@
-"""One round of the solver: average the new sums with earlier ones, and take a penalised Newton step.
+"""One iteration of the Newton solver: averages the round's sums with earlier ones, and takes a penalised Newton step.
 
 Validators compare the result, so everything here is the deterministic arithmetic of `linalg`.
 """

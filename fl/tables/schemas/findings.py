@@ -1,4 +1,4 @@
-"""A mismatch between a table and a schema, and the wording that all checks share."""
+"""Schema mismatches: `Finding`, the kinds that imports, commands or predictions treat specially, and shared wording."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -40,34 +40,6 @@ class UnitFinding(Finding):
     """A column whose values may be in another unit than the schema's."""
 
     __slots__ = ()
-
-
-def are_many(invalid: int, valid: int) -> bool:
-    """Whether there are too many invalid values to be typing errors."""
-    return invalid >= FEWEST and invalid > MOST * valid
-
-
-def mapping_line(key: str, name: str, value: object, own: str | None = None) -> str:
-    """Format `key.name = value`, or `key.name.own = value`, for the column mapping file."""
-    keys = [key, name] if own is None else [key, name, own]
-    return f"{'.'.join(map(toml_key, keys))} = {toml_value(value)}"
-
-
-def counts_text(counts: Mapping[str, int]) -> str:
-    """List the most frequent values with their row counts."""
-    frequent = sorted(counts.items(), key=lambda item: -item[1])[:SHOWN_VALUES]
-    shown = ", ".join(f"{printable(value)!r} in {rows_text(count)}" for value, count in frequent)
-    return shown + (f" and {len(counts) - len(frequent)} more values" if len(counts) > len(frequent) else "")
-
-
-def share_text(share: float) -> str:
-    """Format a proportion in whole percent."""
-    return "under 1 %" if share < 0.01 else f"{100 * share:.0f} %"
-
-
-def rows_text(count: int) -> str:
-    """Format a row count."""
-    return "1 row" if count == 1 else f"{count} rows"
 
 
 class UnlistedFinding(Finding):
@@ -117,3 +89,31 @@ class CodeFinding(Finding):
     """Codes that contradict a hint. Its `answers` shift or swap them, and `unchanged` confirms them."""
 
     unchanged: tuple[str, ...] = ()
+
+
+def are_many(invalid: int, valid: int) -> bool:
+    """Whether there are too many invalid values to be typing errors."""
+    return invalid >= FEWEST and invalid > MOST * valid
+
+
+def mapping_line(key: str, name: str, value: object, own: str | None = None) -> str:
+    """Format `key.name = value`, or `key.name.own = value`, for the column mapping file."""
+    keys = [key, name] if own is None else [key, name, own]
+    return f"{'.'.join(map(toml_key, keys))} = {toml_value(value)}"
+
+
+def counts_text(counts: Mapping[str, int]) -> str:
+    """List the most frequent values with their row counts."""
+    frequent = sorted(counts.items(), key=lambda item: -item[1])[:SHOWN_VALUES]
+    shown = ", ".join(f"{printable(value)!r} in {rows_text(count)}" for value, count in frequent)
+    return shown + (f" and {len(counts) - len(frequent)} more values" if len(counts) > len(frequent) else "")
+
+
+def share_text(share: float) -> str:
+    """Format a proportion in whole percent."""
+    return "under 1 %" if share < 0.01 else f"{100 * share:.0f} %"
+
+
+def rows_text(count: int) -> str:
+    """Format a row count."""
+    return "1 row" if count == 1 else f"{count} rows"

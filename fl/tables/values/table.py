@@ -145,12 +145,12 @@ def text_column(name: str, values: NDArray[np.object_], codes: NDArray[np.intege
 
 @dataclass(frozen=True, slots=True)
 class Ambiguity:
-    """A question that the file leaves open. It was read with the likelier answer.
+    """A part of a table's file that can be read in several ways. The reader has chosen the most likely one.
 
     Attributes:
-        column: that it is about; None for the whole file.
-        question: as a sentence, with the value or cell that raises it.
-        remedy: how to answer, mostly a line of TOML with a field of `Reading`.
+        column: the affected column; None for the whole file.
+        question: a sentence that describes the ambiguity, with the value or cell that causes it.
+        remedy: how to resolve the ambiguity, usually a line of TOML that sets a field of `Reading`.
     """
 
     column: str | None

@@ -1,4 +1,4 @@
-"""The rows of a view: a registered table, encoded by a task's schema.
+"""The rows and the column mapping of a view, which is a registered table encoded by a task's schema.
 
 Each row of a view is a function of one row of the table and of the public schema, so differential privacy carries over.
 The result is the same as importing the table's file with that schema, except that the table's split holds.
@@ -31,6 +31,9 @@ from .derivation import Derivation, Filter, level_labels, level_places
 
 BLOCK_CELLS = 2**19
 """Values that are encoded at once: 4 MiB, whatever the size of the table."""
+
+_MARKERS = ("NA", *sorted(word.replace("_", " ") for word in WORDS - {"na"}))
+"""Texts that are missing values beside some levels only. Mappings ignore letter case, so "NA" stands for "na" too."""
 
 Values = NDArray[np.float64]
 Changes = NDArray[np.uint8]
@@ -67,6 +70,30 @@ def filtered_rows(table: Shard, derived: Derivation) -> dict[Filter, NDArray[np.
         else:
             found[one] = (encoder.labels(before) == NOTHING) & ~np.isnan(before)
     return found
+
+
+def merged_level_lines(derived: Derivation, mapping: ColumnMapping) -> Iterator[str]:
+    """Mapping lines with which prediction, which has only the task's schema, reads merged levels as the view does.
+
+    A cell's meaning depends on the listed levels: "unknown" is a value beside the level "A1", but missing among numeric
+    codes. Each unlisted text that would be read differently is mapped to `other`. The lines depend on no row.
+    """
+    offered = {column.name: column for column in derived.dictionary.columns}
+    for column in derived.schema.columns:
+        own = offered[column.name]
+        if not isinstance(column, CategoryColumn) or not isinstance(own, CategoryColumn) or column == own:
+            continue
+        renamed, missing = (
+            mapping.value.get(own.name, {}),
+            mapping.reading.missing_in(mapping.column.get(own.name, own.name)),
+        )
+        imported, predicted = (CellParser(one, renamed, missing) for one in (own, column))
+        has_other = OTHER in map(comparable, column.levels)
+        for text in {comparable(text): text for text in (*_MARKERS, *own.levels)}.values():
+            before, now = imported.parse(text, Notation()), predicted.parse(text, Notation())
+            is_unlisted = predicted.known(text) is None and imported.known(text) not in own.missing
+            if is_unlisted and before not in (None, now) and (has_other or now is not None):
+                yield mapping_line("value", own.name, OTHER, text)
 
 
 class _Encoder:
@@ -199,27 +226,3 @@ def _stand_in(empty: LabelledData) -> LabelledData:
     arrays = {name: array for name in names if (array := getattr(empty, name)) is not None}
     rows: dict[str, Any] = {name: np.zeros((1, *array.shape[1:]), array.dtype) for name, array in arrays.items()}
     return replace(empty, **rows)
-
-
-_MARKERS = ("NA", *sorted(word.replace("_", " ") for word in WORDS - {"na"}))
-"""Texts that are missing values beside some levels only. Mappings ignore letter case, so "NA" stands for "na" too."""
-
-
-def merged_level_lines(derived: Derivation, mapping: ColumnMapping) -> Iterator[str]:
-    """Map to `other` each unlisted text that the task's schema alone would read differently than the view."""
-    offered = {column.name: column for column in derived.dictionary.columns}
-    for column in derived.schema.columns:
-        own = offered[column.name]
-        if not isinstance(column, CategoryColumn) or not isinstance(own, CategoryColumn) or column == own:
-            continue
-        renamed, missing = (
-            mapping.value.get(own.name, {}),
-            mapping.reading.missing_in(mapping.column.get(own.name, own.name)),
-        )
-        imported, predicted = (CellParser(one, renamed, missing) for one in (own, column))
-        has_other = OTHER in map(comparable, column.levels)
-        for text in {comparable(text): text for text in (*_MARKERS, *own.levels)}.values():
-            before, now = imported.parse(text, Notation()), predicted.parse(text, Notation())
-            is_unlisted = predicted.known(text) is None and imported.known(text) not in own.missing
-            if is_unlisted and before not in (None, now) and (has_other or now is not None):
-                yield mapping_line("value", own.name, OTHER, text)

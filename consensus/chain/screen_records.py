@@ -1,4 +1,4 @@
-"""The inputs and results of update screening, as the state records them. The rules are in `rounds.screening.verdicts`."""
+"""The state's records of the inputs and results of update screening. The rules are in `rounds.screening.verdicts`."""
 
 from dataclasses import dataclass
 from typing import Annotated
@@ -82,7 +82,7 @@ class SiteContext(Record):
     sketch: Sketch = b""
     """The reference sketch: of the last accepted update, or without `accepted_rounds` of the last tested one."""
     accepted_rounds: Unsigned = 0
-    """The number of tested updates that were accepted since any confirmed opposition; see `rounds.screening.opposition`."""
+    """The number of tested updates accepted since any confirmed opposition; see `rounds.screening.opposition`."""
     is_opposed: bool = False
     """The last tested update was opposed."""
     is_confirmed: bool = False

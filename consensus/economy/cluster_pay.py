@@ -76,7 +76,7 @@ def bfln_payout(labels: Sequence[int], reward: Amount, rho: int) -> Payout:
     """Divides the reward of a round among the included clients and the aggregator (BFLN, eq. 7-9).
 
     Args:
-        labels: the cluster of each included client, as `clustering.cluster` returns them; at least one client.
+        labels: the cluster of each included client, as `spectral.cluster` returns them; at least one client.
         reward: R in micro-tokens, at least 0.
         rho: exponent of the cluster size, at least 1. The paper has rho > 1; with 1 all clients earn the same.
 

@@ -51,7 +51,7 @@ def round_payment(terms: Terms, reward: Amount, standings: Sequence[int]) -> Rou
     Args:
         terms: with `Pay.SHAPLEY`.
         reward: of the round.
-        standings: of the included clients in their requester's book (`reputation.standing`), at least one.
+        standings: each included client's `reputation.reputation_score` with the requester; at least one.
     """
     assert terms.pay is Pay.SHAPLEY, terms.pay
     assert standings

@@ -197,5 +197,5 @@ SHAPLEY_VALUES = Table(b"worth/", ShapleyValue)
 
 
 def book_key(requester: AccountId, account: AccountId) -> bytes:
-    """Key of an entry in BOOK; a requester's are under its key, in order of account."""
+    """Key of an entry in REPUTATIONS; a requester's are under its key, in order of account."""
     return requester + account

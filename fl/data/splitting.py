@@ -1,7 +1,7 @@
 """The keyed train/test split, in which adding or removing one unit moves no other.
 
 A unit is all rows with the same identifier, or a single row in data without identifiers. Differential privacy needs
-this split: under the stratified shuffle of `datasets.split_off_tests`, one record decides the side of many others.
+this split: under the stratified shuffle of `options.split_off_tests`, one record decides the side of many others.
 """
 
 import logging

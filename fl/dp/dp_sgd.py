@@ -63,7 +63,7 @@ def train_privately(
     privacy: Privacy,
     on_progress: ProgressCallback | None = None,
 ) -> TrainingResult:
-    """Train a model on a client's own data, as `training.train` does; accuracies are those of the client's own model.
+    """Train a model on a client's own data by DP-SGD; accuracies are those of the client's own model.
 
     The noise is drawn from the secret and all that decides the gradients. So the same is never added to two sums, whose
     difference would be bare, and a client that trains once more sends the same model.

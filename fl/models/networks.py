@@ -1,7 +1,7 @@
 """The torch modules behind the architectures, and their tensors in and out as numpy arrays.
 
 Importing this imports torch: only `architectures` does so, when a model is built. Tensor tables, sizes and
-initial weights are in `architectures`, training in `training`.
+initial weights are in `architectures`, training in `fl.train`.
 """
 
 import copy

@@ -1,6 +1,6 @@
 """How good predictions are: more than the share of right ones, which says little where classes differ in size.
 
-Here belongs what is computed of logits and labels. How models get logits is `training`'s. Importing this is quick.
+Here belongs what is computed of logits and labels. `models.inference` computes the logits. Importing this is quick.
 """
 
 from collections.abc import Sequence

@@ -1,6 +1,6 @@
 """Samples to classify, from a file as somebody has it: an image, a folder of them, an .npz, a table, or text.
 
-Here belongs telling these apart, and what each sample is called. How a file is read is for `datasets`, `image_folder`
+Here belongs telling these apart, and what each sample is called. How a file is read is for `datasets`, `images`
 and `tables`.
 """
 

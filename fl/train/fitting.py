@@ -1,6 +1,6 @@
 """The optimiser loop: modules, data and settings in, trained modules out; of small models many at once.
 
-Here belong what one training is and how it runs. Who trains what, and measuring it, is in `training` and `methods`.
+Here belong what one training is and how it runs. Who trains what, and measuring it, is in `local` and `methods`.
 Importing this imports torch.
 
     together([work, ...]):  work --Fit--> fit_all --losses--> work --Fit--> ... --> its result
@@ -59,7 +59,7 @@ class DivergenceError(TrainingError):
 
 
 DOUBT = 0.5
-"""Share of a label that goes to all classes alike where labels teach nothing; see `training.learning`. Without it, a
+"""Share of a label that goes to all classes alike where labels teach nothing; see `site_round.learning`. Without it, a
 client with one class makes a shared model of digits name that class for most others."""
 
 

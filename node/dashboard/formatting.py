@@ -1,4 +1,4 @@
-"""How values look on pages: amounts, times, shares, and the sentences that say whether taking part is worth it."""
+"""Formats values for the dashboard's templates: amounts, times, task states, gains and similarity matrices."""
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -25,8 +25,6 @@ from bflnode.node.reports.comparison_text import (
     score_and_baseline,
     verdict_label,
 )
-from bflnode.node.reports.comparison_text import gain_text as gain_text
-from bflnode.node.reports.comparison_text import score as score
 from bflnode.node.reports.record_text import items_text
 from bflnode.node.support.formatting import (
     duration,

@@ -1,15 +1,14 @@
-"""The dashboard's pages besides the steward's: read-only, complete without a script, with nothing from outside.
+"""The dashboard's read-only pages, which need no script and no external resource. `steward` has the others.
 
-    /                   is all well, and what is going on
-    /me                 is taking part worth it for this node
+    /                   the node's health and current activity
+    /me                 this node's gain from taking part
     /rounds/N?task=T    a learning round: who was left out and why
     /tasks, /tasks/T    a task's metric, model, clusters, packing queue, pay and rounds
     /tasks/T/files/F    a table or a figure of an analysis
     /members, /accounts/A, /blocks/H, /tx/T    the records, linked with each other
     /search?q=…         leads to any of these by id, number or name
 
-Here belong addresses, headers, and what a page asks the node. How values look is in `formatting`, how pages look in the
-templates. Keys, samples, paths and peers' addresses never get here: templates name what they show.
+Templates name each value that they show, so keys, samples, paths and peers' addresses never reach a page.
 """
 
 import re
@@ -339,10 +338,10 @@ class Pages:
     async def _score(self, task: TaskLine) -> str:
         """The verdict's metric. Only a task without a verdict needs the journal, and mostly just its last entries."""
         if (verdict := await self._verdict(task)) is not None:
-            return formatting.score((), verdict)
+            return comparison_text.score((), verdict)
         journal = await self._journal(task, SHOWN_ROUNDS)
-        return formatting.score(journal) or (
-            formatting.score(await self._journal(task, MEASURED_ROUNDS)) if journal else ""
+        return comparison_text.score(journal) or (
+            comparison_text.score(await self._journal(task, MEASURED_ROUNDS)) if journal else ""
         )
 
     async def _verdict(self, task: TaskLine) -> Verdict | None:
@@ -366,7 +365,7 @@ class Pages:
             "compared": compared,
             "verdict": verdict,
             "gain": formatting.gain(curve, verdict),
-            "worth": formatting.gain_text(curve, verdict),
+            "worth": comparison_text.gain_text(curve, verdict),
             "journal": journal[::-1],
         }
 

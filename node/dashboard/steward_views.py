@@ -20,7 +20,7 @@ from bflnode.node.chain.decision_file import DecisionFile
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.findings.label_status import LabelStatus, label_status, status_text
 from bflnode.node.ingest.summary import summary
-from bflnode.node.membership.decisions import review as decisions
+from bflnode.node.membership.decisions import review
 from bflnode.node.membership.decisions.pending import awaits_signature, decision_key, stored_decisions
 from bflnode.node.membership.decisions.sent import SentDecisions
 from bflnode.node.owner.approvals import abstention_advice, load_gate
@@ -112,10 +112,10 @@ class StewardViews:
             "best_result": _maybe(lambda: self._reader.result(found["id"], BEST)) if found.get("selection") else None,
         }
         if task is not None and is_open and (is_reopened or not (decision or has_joined)):
-            review = review_task(gate, context, task, dataset)
+            task_review = review_task(gate, context, task, dataset)
             content |= {
-                "review": review,
-                "query": offer_facts(review.offer) if review.offer else [],
+                "review": task_review,
+                "query": offer_facts(task_review.offer) if task_review.offer else [],
                 "can_reject": not task.takes_part,
                 "can_abstain": abstention_advice(gate, context, task) not in ("", ABSTAINED),
             }
@@ -164,7 +164,7 @@ class StewardViews:
         chain = self._reader.decisions()
         stored = stored_decisions(self._home, chain)
         pending = [
-            decisions.described(file) | {"key": decision_key(file), "waits": awaits_signature(self._home, chain, file)}
+            review.described(file) | {"key": decision_key(file), "waits": awaits_signature(self._home, chain, file)}
             for file in stored.files
         ]
         return {"chain": chain, "decisions": pending, "unreadable": stored.faults}
@@ -173,13 +173,13 @@ class StewardViews:
         """A pending decision with its effects, or with the reason why it is not valid."""
         file, chain = self.decision_file(key), self._reader.decisions()
         try:
-            shown, invalid = decisions.review(self._reader, self._home, file), ""
+            shown, invalid = review.review(self._reader, self._home, file), ""
         except HomeError as error:
-            shown, invalid = decisions.described(file) | {"effects": [], "obstacle": None}, str(error)
+            shown, invalid = review.described(file) | {"effects": [], "obstacle": None}, str(error)
         return {
             "file": file,
             "key": key,
-            "decision": shown | {"summary": decisions.named_summary(self._home, chain, file)},
+            "decision": shown | {"summary": review.named_summary(self._home, chain, file)},
             "invalid": invalid,
             "sent": SentDecisions(self._home).copy_of(file),
             "can_sign": not invalid and awaits_signature(self._home, chain, file),

@@ -19,10 +19,11 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import Hash
 from bflnode.node.config.home import Home
 from bflnode.node.dashboard.chart import chart
-from bflnode.node.dashboard.formatting import gain_text, ranked, tokens
+from bflnode.node.dashboard.formatting import ranked, tokens
 from bflnode.node.dashboard.public_pages import Pages
 from bflnode.node.journal import Journal
 from bflnode.node.queries.reader import open_reader
+from bflnode.node.reports.comparison_text import gain_text
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, ordered
 from tests.consensus.harness import learned, opened
 from tests.node.stored_homes import home_of, learning_home

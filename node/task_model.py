@@ -1,4 +1,8 @@
-"""Resolves the `TaskModel` of a task from its specification, its terms and its manifest file."""
+"""Resolves a task's `TaskModel` and plain manifest, and tells which of its duties fail for lack of torch.
+
+The plain manifest omits the input record, which describes data and requires nothing of it. The checks for torch concern
+this installation, not a recipe's own interpreter.
+"""
 
 from collections.abc import Callable
 

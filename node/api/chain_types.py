@@ -1,11 +1,10 @@
-"""What a node answers about itself, its chain, accounts and validators, as types of plain JSON.
+"""The JSON types of RPC responses about a node, its chain, accounts and validators.
 
 Accounts are in their text form, other ids and canonical records hexadecimal, amounts integer micro-tokens, times
 milliseconds since the epoch. A record of the chain is a `Json` whose keys are its fields, as
 docs/internals/wire.md has them.
 
-What belongs here: the keys of answers, and what their names don't say. Those about learning are in
-`api.learning_types`; who makes an answer is in `queries.chain_queries` and `methods`, who asks for one in `questions`.
+Responses about learning are in `learning_types`. `queries.chain_queries` and `rpc.methods` compute the responses.
 """
 
 from collections.abc import Sequence
@@ -62,7 +61,7 @@ class Trainer(TypedDict):
 
 
 class PrivacySpent(TypedDict):
-    """What an account's models have told of any of its samples; see docs/privacy.md."""
+    """The privacy budget that an account has spent, as (epsilon, delta)-DP for any one sample; see docs/privacy.md."""
 
     epsilon: float
     agreed_epsilon: float

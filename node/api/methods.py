@@ -1,7 +1,6 @@
-"""What a node can be asked: each method of JSON-RPC as a function, with the types of its parameters and answer.
+"""The JSON-RPC methods as typed functions. A test checks them against `queries.dispatch` and `rpc.methods`.
 
-What belongs here: names and types. A test holds them to what `calls` and `methods` answer. Accounts, tasks and models
-may be named by their first digits, learning rounds and heights by their numbers.
+Accounts, tasks and models may be named by their first digits, learning rounds and heights by their numbers.
 """
 # mypy: disable-error-code="no-any-return"
 # JSON has no types of its own: here it gets them.
@@ -62,10 +61,10 @@ from .wait_types import PendingWork
 
 
 class NodeApi(Protocol):
-    """The methods of JSON-RPC, on whatever answers them.
+    """The typed interface to a node's JSON-RPC methods. An implementation supplies `call`.
 
-    Each raises `UnreachableError` where no node answers, and `RpcError` or, of a stopped node, `InspectionError` or
-    `ParameterError` for what isn't there or is asked wrongly.
+    Each method raises `UnreachableError` if no node responds. A missing object or an invalid request raises `RpcError`,
+    or `InspectionError` or `ParameterError` if a stopped node's home is read.
     """
 
     def call(self, method: str, **params: Any) -> Any:

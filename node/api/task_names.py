@@ -1,4 +1,4 @@
-"""Messages about a name that several tasks have: which task was selected, and how to select another."""
+"""Resolves a name that several tasks share, and words the messages on which task was selected and how to change it."""
 
 from dataclasses import dataclass
 
@@ -115,7 +115,7 @@ def only_open_task(reader: NodeApi, reference: str) -> SharedName | None:
 
 
 def open_namesake(reader: NodeApi, reference: str) -> SharedName | None:
-    """`only_open_task` for a consent.
+    """`only_open_task` for a consent such as `task approve`, which can only mean an open task.
 
     Any member can reuse a name, so one requester must have published all of its tasks that were not cancelled.
     """

@@ -1,4 +1,4 @@
-"""Where goes what one node's agreement sends, finds out and decides; for `bft.driver`."""
+"""The callbacks that connect `bft.driver` to the rest of the node."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -11,15 +11,15 @@ from bflnode.node.p2p.network import PeerId
 
 @dataclass(frozen=True, slots=True)
 class DriverCallbacks:
-    """Where the driver's results go.
+    """The consensus driver's access to the network and the clock, and the receivers of its results.
 
     Attributes:
-        push: send bytes under a protocol to one peer.
-        peers: the greeted peers, with the account of each.
-        punish: count a misdeed of a peer, with the reason.
-        is_banned: whether a peer has done so too often: what it sent before is not looked at any more.
+        push: sends bytes under a protocol to one peer.
+        peers: the peers that have completed the handshake, with the account of each.
+        punish: records a peer's protocol violation, with the reason.
+        is_banned: whether a peer is banned, in which case its queued messages are ignored.
         decided: called with each block and its commit. After a run of old blocks, the chain already has all of them.
-        accuse: called with the proof that a validator signed two different messages for one slot.
+        accuse: called with the evidence that a validator signed two different messages for one slot.
         now_ms: wall clock, milliseconds since the epoch.
         verified: called with each new, correctly signed proposal or vote of a near round, and the peer that sent it.
     """

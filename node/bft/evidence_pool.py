@@ -27,7 +27,7 @@ SUFFIX = ".evidence"
 
 
 class EvidencePool:
-    """What this node has to say against others; every method raises StorageError where the disk is at fault."""
+    """The pending evidence of double signing that this node found. Methods raise `StorageError` if the disk fails."""
 
     def __init__(self, directory: Path, chain: Chain, key: AccountKey, submit: Callable[[Transaction], None]) -> None:
         """Take up what an earlier run of the node kept.

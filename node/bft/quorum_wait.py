@@ -51,7 +51,7 @@ def is_in_vain(
 
 
 class QuorumWait:
-    """Whether a node that has just started waits for others."""
+    """Delays the first consensus round after a start, until enough validators are connected or the wait times out."""
 
     def __init__(self) -> None:
         self._over = trio.Event()

@@ -41,7 +41,7 @@ it takes from us: to say again and again that one has nothing costs nothing, and
 
 
 class StatusExchange:
-    """Tells peers where this node is, and answers theirs."""
+    """Sends this node's consensus status to peers, and answers theirs with the votes and proposals that they lack."""
 
     def __init__(self, callbacks: DriverCallbacks, machine: Callable[[], Machine], vote_timeout_ms: int) -> None:
         """For `machine`, that of the current height, whose votes wait for `vote_timeout_ms`."""

@@ -1,7 +1,7 @@
-"""The chain as the running node sees it: the store on disk and the state in memory, moved together.
+"""The running node's chain: the block store on disk and the state in memory, which advance together.
 
-Everything that asks "what is true now" asks here: agreement, the mempool, duties and RPC. Blocks enter at one place,
-`append`, after `validate`; whoever waits for a new block waits for `changed`, and may find many new blocks then.
+Consensus, the mempool, duties and RPC all read the current state here. Blocks enter only through `append`, after
+`validate`. A task that needs a new block waits for `changed`, and may then find several.
 """
 
 from collections import OrderedDict

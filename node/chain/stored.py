@@ -1,6 +1,6 @@
-"""The chain store of a home: opened for a running node, and for the command line while none runs; its repair.
+"""Opens, locks and replays a home's chain store, for a running node and for commands on a stopped home.
 
-Apart from `node`, so that reading a stopped home loads neither the network nor the trainer.
+It is separate from `runtime.node`, so that reading a stopped home imports neither the network nor the workers.
 """
 
 import shlex

@@ -1,4 +1,4 @@
-"""A task's result: the files that nodes fetch and keep however old they are, and the cautions that go with them."""
+"""A task's result: the model files that nodes fetch and keep regardless of age, and the cautions for their users."""
 
 from collections import Counter
 from collections.abc import Collection, Iterator
@@ -96,7 +96,7 @@ def received_model(state: StateReader, settled: SettledRound, account: AccountId
 
 
 def _group_model(state: StateReader, task: Task, settled: SettledRound, keys: Collection[AccountId]) -> BlobId:
-    """Its cluster's model, or else the one with which the site went on: see `consensus.rounds.clustering.base_models.regrouped`."""
+    """The site's cluster model, or else the model from which it continued: see `clustering.base_models.regrouped`."""
     assert settled.aggregation is not None, "the round has outputs"
     outputs = settled.aggregation.outputs
     own = next((one for one in settled.clients if one.account in keys and one.cluster >= 0), None)

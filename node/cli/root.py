@@ -1,7 +1,7 @@
-"""The command line `bflnode`: the list of its commands, which the packages beside this module define.
+"""The root command `bflnode` and its list of subcommands, which the packages beside this module define.
 
-A command's module is imported when the command is used. `--help-all` imports them all, so each stays light: it
-imports anything beyond click when the command runs.
+A command's module is imported when the command is used. `--help-all` imports them all, so each must be quick to
+import: it imports anything beyond click only when the command runs.
 """
 
 import click

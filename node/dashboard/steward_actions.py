@@ -1,4 +1,4 @@
-"""The actions behind the steward's forms: they translate fields for `stewardship`, which the commands also call.
+"""The actions behind the steward's forms: they call `owner` and `membership.decisions`, as the commands do.
 
 Each method blocks, takes what its page showed and the form's fields, and returns a notice for the next page.
 """

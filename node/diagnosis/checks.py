@@ -51,16 +51,15 @@ THIS_NODE = "this node"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InspectedNode:
-    """The node that is looked at.
+    """The node that `doctor` examines.
 
     Attributes:
-        about: what it would say of itself.
-        account: its account.
-        peer_seed: seed of its libp2p identity.
-        network_key: of its private network, if it is in one.
-        running: what `net_info` of the running node says; None where it is stopped.
-        findings: what the running node finds wrong with itself: the `findings` of `health`; None where it isn't known.
-        trainer: the running node's trainer status; None where it isn't known.
+        about: the description that the node would give to peers.
+        peer_seed: the seed of its libp2p identity.
+        network_key: the pre-shared key, if it is in a private network.
+        running: the response of `net_info`; None if the node is stopped.
+        findings: the `findings` of the running node's `health`; None if unknown.
+        trainer: the status of the running node's worker; None if unknown.
     """
 
     home: Home

@@ -42,16 +42,29 @@ class StoredFolder(Protocol):
     """The part of `store.ExperimentFolder` for the modules that it imports."""
 
     @property
-    def path(self) -> Path: ...
+    def path(self) -> Path:
+        """The experiment's folder."""
+
     @property
-    def experiment(self) -> Experiment: ...
+    def experiment(self) -> Experiment:
+        """The settings in the experiment file."""
+
     @property
-    def source(self) -> Path: ...
+    def source(self) -> Path:
+        """The folder that paths in the file are relative to."""
+
     @property
-    def plans(self) -> tuple[RunPlan, ...]: ...
-    def run(self, plan: RunPlan) -> _Run: ...
-    def metadata(self) -> dict[str, Any]: ...
-    def save_metadata(self, **facts: object) -> None: ...
+    def plans(self) -> tuple[RunPlan, ...]:
+        """The plans of all runs."""
+
+    def run(self, plan: RunPlan) -> _Run:
+        """The folder of a run."""
+
+    def metadata(self) -> dict[str, Any]:
+        """The content of `experiment.json`."""
+
+    def save_metadata(self, **facts: object) -> None:
+        """Add facts to `experiment.json`."""
 
 
 def record_versions(run: _Run) -> None:

@@ -74,7 +74,7 @@ class _Closing:
 
 
 class InProcessPool(_Closing):
-    """Plays in this process."""
+    """Runs the clients' jobs sequentially in the calling process, with one torch thread."""
 
     def __init__(self, population: "SimulatedClients") -> None:
         torch_setup.set_threads(1)

@@ -1,4 +1,4 @@
-"""The label check's warning for a site's operator. It names classes, so it stays here: `data/own/TASK.labels`."""
+"""The label check's warning and advice. The warning names classes, so it stays in `data/own/TASK.labels`."""
 
 import shlex
 from contextlib import suppress
@@ -26,6 +26,12 @@ UNPAID_RISK = ", so its updates can be left out unpaid"
 LATER_UNPAID_RISK = f", so from round {FIRST_EXCLUSION_ROUND} it can go unpaid, unless it is in one of several groups"
 """The endings of a warning's text that forecast its effect. The check precedes the round's verdict."""
 
+POLARITY_ADVICE = (
+    "compare a few images with another site's, since reversed polarity (dark on light, against light on dark) has the "
+    "same effect: invert such images, as with `PIL.ImageOps.invert`, and import them again"
+)
+"""For images that fail the label check although their labels may be right."""
+
 
 def remedy_text(dataset: str, task: Hash, store: DatasetStore | None = None) -> str:
     """Both ways out: correct the data, or confirm the labels. Without `store`, the data counts as imported samples."""
@@ -35,6 +41,13 @@ def remedy_text(dataset: str, task: Hash, store: DatasetStore | None = None) -> 
         f"if they are right, {images}confirm them with `bflnode data labels {dataset} --confirm`, or on the steward's "
         "page"
     )
+
+
+def holds_images(store: DatasetStore | None, dataset: str) -> bool:
+    """Whether a dataset's samples are pixels. Table rows and embeddings have a height of 1."""
+    with suppress(DatasetError):  # `doctor` reports a damaged file
+        return store is not None and min(summary(store.path(dataset)).input_shape[1:]) > 1
+    return False
 
 
 def _correction(dataset: str, task: Hash, store: DatasetStore | None) -> str:
@@ -126,16 +139,3 @@ def record_warning(
 
 def _path(home: Home, task: Hash) -> Path:
     return home.own_models / f"{task.hex()}.labels"
-
-
-POLARITY_ADVICE = (
-    "compare a few images with another site's, since reversed polarity (dark on light, against light on dark) has the "
-    "same effect: invert such images, as with `PIL.ImageOps.invert`, and import them again"
-)
-
-
-def holds_images(store: DatasetStore | None, dataset: str) -> bool:
-    """Whether a dataset's samples are pixels. Table rows and embeddings have a height of 1."""
-    with suppress(DatasetError):  # `doctor` reports a damaged file
-        return store is not None and min(summary(store.path(dataset)).input_shape[1:]) > 1
-    return False

@@ -1,7 +1,7 @@
-"""The record of a finding about a site, its sentences, and the file of those that only a node's owner may see.
+"""The record of a finding about a site, its wording, and the file of private findings, which only the owner sees.
 
-Commands, pages, health, the log, reports and notifications render the record, and know none of its kinds. A new kind
-is either a detector in `screening.DETECTORS`, which every member derives from the chain, or a call of
+Commands, the dashboard, health, the log, reports and notifications render the record without knowing its kind. A new
+kind is either a detector in `screening.DETECTORS`, which every member derives from the chain, or a call of
 `record_finding` at the nodes that may know it.
 """
 
@@ -29,6 +29,8 @@ MAX_STORED = 200
 
 TOTAL = "the total of the masked sums"
 """The usual subject of a finding that names no site."""
+
+CONTRADICTS = "contradicts-analysis"
 
 
 class Severity(StrEnum):
@@ -105,6 +107,25 @@ class SiteFinding:
             "is_private": self.is_private,
             "text": f"In round {self.round}, {self.subject()} {predicate([self])}.",
         }
+
+
+def contradiction_finding(site: str, number: int, analyses: Sequence[str]) -> SiteFinding:
+    """The private finding that this site is among those that an analysis's note counts as contradicting the model.
+
+    `number` is the round in which the site tested the pooled models of these analyses.
+    """
+    return SiteFinding(
+        kind=CONTRADICTS,
+        site=site,
+        round=number,
+        summary="contradicts the other sites",
+        evidence=f"this site's outcome is reversed, or unrelated to the predictions of {listed(analyses)}",
+        consequence="the result includes this site, and says how many sites contradict the model, but not which",
+        remedy="check that the export's outcome has the agreed coding and belongs to its rows. If it is wrong, tell "
+        "the requester, and import the corrected table with `bflnode data add NAME FILE --force`. If it is right, a "
+        "larger site may be the wrong one",
+        is_private=True,
+    )
 
 
 def predicate(findings: Iterable[SiteFinding]) -> str:
@@ -199,22 +220,3 @@ def findings_folder(home: Home) -> Path:
 
 def _path(home: Home, task: Hash) -> Path:
     return findings_folder(home) / f"{task.hex()}.json"
-
-
-CONTRADICTS = "contradicts-analysis"
-
-
-def contradiction_finding(site: str, number: int, analyses: Sequence[str]) -> SiteFinding:
-    """`number` is the round in which the site tested the pooled models of these analyses."""
-    return SiteFinding(
-        kind=CONTRADICTS,
-        site=site,
-        round=number,
-        summary="contradicts the other sites",
-        evidence=f"this site's outcome is reversed, or unrelated to the predictions of {listed(analyses)}",
-        consequence="the result includes this site, and says how many sites contradict the model, but not which",
-        remedy="check that the export's outcome has the agreed coding and belongs to its rows. If it is wrong, tell "
-        "the requester, and import the corrected table with `bflnode data add NAME FILE --force`. If it is right, a "
-        "larger site may be the wrong one",
-        is_private=True,
-    )

@@ -1,4 +1,4 @@
-"""The findings that every member derives from the chain. Only this module turns screening's flags into findings."""
+"""Derives public findings from the chain. Only this module turns screening's flags into findings."""
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace

@@ -70,6 +70,10 @@ class RecipeFailedError(DatasetError):
     """An approved recipe fails at this site before the site has registered."""
 
 
+class UnapprovedRecipeError(DatasetError):
+    """The home lacks the recipe, or has not approved it for this use. Restrictions of an approval are other errors."""
+
+
 class Approval(BaseModel):
     """The owner's decision on one recipe.
 
@@ -519,7 +523,3 @@ def _shared_trial(
         yield installation
         if idle is not None and key not in idle:
             idle[key] = cleanup.pop_all(), installation
-
-
-class UnapprovedRecipeError(DatasetError):
-    """The home lacks the recipe, or has not approved it for this use. Restrictions of an approval are other errors."""

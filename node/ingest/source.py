@@ -1,8 +1,4 @@
-"""Reading a person's own data for a new home: in the classes and the size of the network's tasks, or not at all.
-
-What belongs here: from what `init` is given to a shard that fits. How classes are matched is `label_mapping`'s
-business.
-"""
+"""Reads the owner's data into a dataset with a task's classes and input size, and rejects data that fits no task."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -36,15 +32,15 @@ FOR_LATER_TASKS = "; for a task that was published later, add the data to the ne
 
 @dataclass(frozen=True, slots=True)
 class DataRequirements:
-    """What a task learns, as far as data have to fit it.
+    """The requirements that a task places on a site's data.
 
     Attributes:
-        task: its name.
-        model: what it learns; None for a recipe, which takes any data.
-        class_names: in the order of labels; empty where the task names none.
-        schema: by which tables have to be encoded; `NO_BLOB` where samples are none.
-        manifest: the id of its manifest, or `NO_BLOB`.
-        preprocessing: its encoder, intensity range and input version; None if they are in a manifest that is not here.
+        task: the task's name.
+        model: the architecture that the data must fit; None for a recipe that takes any data.
+        class_names: in the order of their labels; empty if the task names none.
+        schema: the id of the schema that encodes tables; `NO_BLOB` if the samples are not table rows.
+        manifest: the id of the task's manifest, or `NO_BLOB`.
+        preprocessing: the encoder, intensity range and input version; None if the manifest with them is unavailable.
         needs_import: the task has a recipe without `load_data`, which cannot read a folder.
     """
 
@@ -59,14 +55,14 @@ class DataRequirements:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DataSource:
-    """Where the own data is; at most one of the first two is given.
+    """The location of the owner's data, and the options for reading it. At most one of `shard` and `data` is set.
 
     Attributes:
-        shard: an .npz with train and test parts.
-        data: kind and place of data in another form, such as ("imagefolder", path).
-        class_names: all classes of the task in its order, where the own data has only some of them.
-        table: what is known about data that is a table.
-        read: `data` as it was read before; if it fits, it isn't read again.
+        shard: an .npz file with training and test parts.
+        data: the kind and path of data in another format, such as ("imagefolder", path).
+        class_names: all classes of the task in its order, if the data has only some of them.
+        table: the options for reading a table.
+        read: the result of an earlier reading of `data`, which is reused if it fits.
         text: the column that a text encoder reads from a table.
         labels: the labels table of images, and its columns.
         columns: the columns of a data dictionary that tasks may use; empty for all.

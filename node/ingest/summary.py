@@ -1,10 +1,7 @@
-"""The data sets of a node: which there are, and which of them fits a task.
+"""Finds and summarises a node's datasets, matches them and their classes to a task, and computes data commitments.
 
-    training.shard, or data/shard.npz    the first
-    data/sets/NAME.npz                   further ones, in order of name
-
-What belongs here: finding and choosing, and what a node says of its data when it registers. How files are read and what
-is in them is `fl.data.samples`'s.
+training.shard, or data/shard.npz    the first dataset
+data/sets/NAME.npz                   further datasets, in order of name
 """
 
 import mmap
@@ -221,7 +218,7 @@ class Summary:
 
 
 class DatasetFiles:
-    """The data sets of one home."""
+    """The dataset files of one home. Finds the file that fits a task, or that a registration commits to."""
 
     def __init__(self, first: Path, folder: Path | None = None) -> None:
         self._first = first
@@ -422,5 +419,5 @@ def shown(names: tuple[str, ...]) -> str:
 
 
 def is_reordered(own: tuple[str, ...], task: tuple[str, ...]) -> bool:
-    """Whether matching by position would give a class the name of another. Mere numbers may be renamed freely."""
+    """Whether a dataset has a task's class names under other numbers. Classes named only by number never count."""
     return own != numbered_classes(len(own)) and set(own) <= set(task) and task[: len(own)] != own

@@ -10,7 +10,7 @@
     DERIVE     purpose of the salt                    what it is derived from   the salt
     OPEN       -                                      what was sealed           the network's key
 
-What belongs here: the bytes. What a signer answers is `guard`'s business.
+`signer.policy` decides which requests a signer grants.
 """
 
 import struct

@@ -1,7 +1,4 @@
-"""Model files for people and programs: what they are called, what their classes mean, and getting them from a node.
-
-The format of a file that says how to use it is `fl.models.model_file`'s.
-"""
+"""Loads, verifies, describes and exports model files, whose format is defined in `fl.models.model_file`."""
 
 import logging
 from collections.abc import Iterable, Mapping
@@ -56,6 +53,9 @@ RECIPE_USE = (
     "read the tensors with `safetensors.torch.load_file`, and give them to the recipe's model by `load_state_dict` or "
     "the recipe's `set_weights`; a Flower NumPyClient's are named by position"
 )
+
+MAX_FILE_BYTES = MAX_BLOB_BYTES + 10**8
+"""The largest weights that a network stores, and the largest header that safetensors allows."""
 
 
 def load_model(
@@ -436,12 +436,8 @@ def _content(source: str | Path | bytes, token_file: str | Path | None = None) -
     return read_model_file(Path(source))
 
 
-MAX_FILE_BYTES = MAX_BLOB_BYTES + 10**8
-"""The largest weights that a network stores, and the largest header that safetensors allows."""
-
-
 def read_model_file(path: Path) -> bytes:
-    """The file's content.
+    """Read a model file, unless its size shows that it cannot be a model.
 
     Raises:
         OSError: it cannot be read.

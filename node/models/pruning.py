@@ -14,7 +14,7 @@ state, so this may run at any time, again and again, and after a crash.
 
 Anybody can publish a contract, so an ended one is forgotten once as many others have ended as the chain remembers, or
 if it has never learned. The task whose model this node serves is exempt. Of a forgotten task only the result stays
-(`results`): always if the task is this node's own, and until the quota needs the room if the node trained for it.
+(`chain.task_result`): always for this node's own task, and until the quota needs the room if the node trained for it.
 
 All else may go: with `keep_rounds` as soon as a learning round is settled, without it when a quota asks for room, what
 was needed longest ago first. If that is not enough, the quota also takes the rounds kept by age, and then the updates

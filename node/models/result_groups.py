@@ -1,4 +1,4 @@
-"""The groups of sites that have their own models beside a task's result, and the sentences that name them."""
+"""The groups of sites that keep their own models beside a task's result, and the text that lists their members."""
 
 from collections.abc import Mapping, Sequence
 
@@ -259,7 +259,10 @@ def split_names(group: Group) -> tuple[list[str], list[str], list[str]]:
 
 
 def names_text(group: Group, limit: int | None = None) -> str:
-    """For example "a, b; no longer counted: c". Each part names at most `limit` sites, and counts the others."""
+    """A group's site names, marking those that were absent, were left out or no longer count.
+
+    For example "a, b; no longer counted: c". Each part names at most `limit` sites, and counts the others.
+    """
     members, uncounted, left_out = split_names(group)
     present = {name for name, site in zip(group["names"], group["sites"], strict=True) if site not in group["absent"]}
     absent = [name for name in members if present and name not in present]  # else the model is an earlier round's

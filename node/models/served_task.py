@@ -1,4 +1,4 @@
-"""The task whose model a node serves when a request names none. Other members cannot change it."""
+"""Selects the task whose model a node serves by default, and reports successors. Other members cannot select it."""
 
 from collections.abc import Collection, Sequence
 from functools import partial

@@ -52,7 +52,7 @@ Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
 
 
 class OutboxSender:
-    """Stores an outbox, and delivers its queues."""
+    """Persists the outbox, and delivers each receiver's queue, retrying with exponential backoff."""
 
     def __init__(self, outbox: Outbox, sender: Sender) -> None:
         self._outbox, self._sender = outbox, sender

@@ -83,7 +83,7 @@ class Gap:
 
 
 class RelatedDatasets:
-    """The datasets of a home, removed ones included, as sources of restrictions. Methods raise as `Gate` does."""
+    """Finds the restrictions that a home's datasets, even removed ones, pass to each other. Raises as `Gate` does."""
 
     def __init__(self, gate: Gate, context: GateContext) -> None:
         self._gate, self._context, self._store = gate, context, gate.store

@@ -1,4 +1,4 @@
-"""Privacy faults that a home's datasets and ledger show, for `data report` and `doctor`.
+"""Detects privacy faults in a home's datasets and privacy ledger, for `data report` and `doctor`.
 
 Most were left by version 0.3.0 or earlier. A finding names datasets, columns and tasks, and has no values or counts of
 records, because it also goes into the debug dump.

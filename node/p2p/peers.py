@@ -102,19 +102,19 @@ class Measured:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalPeerInfo:
-    """What this node says of itself.
+    """This node's identity for the hello handshake, and its rules for accepting peers.
 
     Attributes:
-        version: of the software.
-        height: of the chain, now.
-        edition: of the rules that the chain follows, now.
-        is_validator: whether an account votes, now.
-        has_account: whether the chain has an account, now. Strangers can make keys, but no accounts.
-        max_peers: greeted peers beyond which only configured ones, validators, and members for strangers are taken.
-        external_host: where peers dial it, if not at the addresses that its machine has.
+        version: the software version.
+        height: returns the chain's current height.
+        edition: returns the current version of the consensus rules.
+        is_validator: whether an account currently votes.
+        has_account: whether an account is on the chain. Anybody can generate a key, but not an account.
+        max_peers: the peer limit. Configured peers and validators may exceed it, and members displace unknown peers.
+        external_host: the host that peers dial; empty for the machine's own addresses.
         refusal: the reason why an account cannot be a peer now, if any.
-        max_followers: members without a vote that it takes in addition to `max_peers` while it is a validator.
-        external_port: the port that peers dial; 0 for the one on which it listens.
+        max_followers: members without a vote that a validator accepts in addition to `max_peers`.
+        external_port: the port that peers dial; 0 for the listening port.
     """
 
     key: AccountKey

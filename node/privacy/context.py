@@ -187,7 +187,7 @@ class TaskIndex:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GateContext:
-    """The snapshot.
+    """An immutable snapshot of the tasks and node settings on which the privacy gate decides.
 
     Attributes:
         tasks: all tasks of the chain, oldest first.

@@ -53,12 +53,12 @@ METRIC_SHARE = 0.2
 
 @dataclass(frozen=True, slots=True)
 class PrivacyLoss:
-    """What an account's models tell of any of its samples.
+    """An account's privacy loss for any one sample, as mu² of Gaussian differential privacy.
 
     Attributes:
-        told: by those that it has trained.
-        agreed: once the tasks that it takes part in have ended.
-        samples: most that it has registered for a private task; 0 where it has taken part in none.
+        told: the loss from the models that it has trained so far.
+        agreed: the loss once the tasks that it takes part in have ended.
+        samples: the largest sample count that it has registered for a private task; 0 if it has taken part in none.
         has_fixed_delta: whether all those tasks have the delta of edition 4.
     """
 

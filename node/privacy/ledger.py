@@ -1,7 +1,7 @@
 """The privacy ledger: an append-only log of the owner's decisions and of every release derived from a dataset.
 
 Each line is `CRC32 JSON`. The node and commands append under a file lock and sync before they act on an entry, so an
-unfinished last line stands for nothing that happened. The ledger is never pruned. `budget` adds it up.
+unfinished last line can be ignored. The ledger is never pruned. `accounting.budget` sums its costs.
 """
 
 import os
@@ -101,7 +101,7 @@ class Approval(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LedgerEntry:
-    """One decision or release.
+    """One entry of the privacy ledger: an owner's decision, or a release derived from a dataset.
 
     Attributes:
         task: hexadecimal task id; empty for events without a task.
@@ -252,7 +252,7 @@ _opening = Lock()
 
 
 class PrivacyLedger:
-    """The ledger of one home, shared by threads and processes. Instances for one file share its entries in memory.
+    """A home's privacy ledger, shared by threads and processes. Instances for one file share its entries in memory.
 
     Methods raise `HomeError` if it is damaged, and `StorageError` if the disk fails.
     """

@@ -1,4 +1,4 @@
-"""The tasks and decisions that wait for the owner, and the addresses of their pages. Nothing here derives from data."""
+"""Lists the tasks and decisions that await the owner, with their dashboard URLs. Nothing here derives from data."""
 
 from dataclasses import dataclass
 from typing import Literal

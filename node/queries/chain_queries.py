@@ -1,11 +1,7 @@
-"""What a chain says, as JSON-ready values: blocks, transactions, accounts, tasks, queue, rounds, rewards, models.
+"""Read-only queries on a chain store, its state, the blobs and the journal, with JSON-ready results.
 
-`ChainQueries` is pure reading over a chain store, its state, the blobs and the journal. RPC uses it on a running node,
-the command line on a stopped home, so both answer alike. Accounts are in their text form, other ids hexadecimal,
-amounts integer micro-tokens, times milliseconds since the epoch; keys are stable.
-
-What belongs here: finding things and naming them. Learning rounds are in `queries.rounds`, rewards in
-`queries.rewards`, models in `queries.models`; what only a running node knows is in `methods`.
+RPC uses them on a running node, and the command line on a stopped home, so both answer alike. Keys are stable;
+`api.chain_types` gives the units and encodings. Queries that need a running node are in `rpc.methods`.
 """
 
 import shlex
@@ -149,7 +145,7 @@ MOST_WANTED = (
 
 @dataclass(frozen=True, slots=True)
 class Sources:
-    """What an inspector reads.
+    """The stores that `ChainQueries` reads.
 
     Attributes:
         store: the chain.
@@ -174,7 +170,7 @@ class Sources:
 
 
 class ChainQueries:
-    """Answers questions about one node's chain."""
+    """Looks up blocks, transactions, accounts, tasks, rounds, rewards and models on one node's chain."""
 
     def __init__(self, sources: Sources) -> None:
         self._sources = sources
@@ -458,7 +454,7 @@ class ChainQueries:
         }
 
     def _private_findings(self, task: Task, number: int | None = None) -> list[learning_types.SiteFinding]:
-        """The private findings of one round or of all rounds. An inspector without a home has none."""
+        """The private findings of one round or of all rounds. Without a home there are none."""
         found = private_findings(self._state, task, self._sources.home)
         return [one.to_json() for one in found if number in (None, one.round)]
 

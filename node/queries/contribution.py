@@ -2,7 +2,7 @@
 
 A learning round pays for reputation at its end (`reputation_json`), the whole task for what models were worth once that
 is known (`contribution_json`). The sentences say what these answers hold, and nothing else. `prospect_json` is for who
-thinks of taking part. The formula is `payment`'s.
+thinks of taking part. The formula is in `consensus.economy.shapley_pay`.
 
 Standings are in points, worths in micro-nats, amounts in micro-tokens.
 """

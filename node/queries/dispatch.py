@@ -1,7 +1,6 @@
 """Questions by name: the methods that RPC answers and the command line asks, with parameters checked by signature.
 
-What belongs here: names, and turning a JSON object of parameters into a call. What a method does is
-`chain_queries`'s; what only a running node can do is in `methods`.
+`chain_queries` implements the methods; those that need a running node are in `rpc.methods`.
 """
 
 import inspect

@@ -1,7 +1,7 @@
 """Queries about other nodes: peers, refusals, bans and traffic, and the table of all members.
 
 What belongs here: reading the network's parts, and the two things that a person may change there: banning and
-unbanning. JSON-RPC is `server`'s business, texts for terminals are `cli.admin.peers`'.
+unbanning. JSON-RPC is in `rpc.server`, and the terminal output in `cli.admin.peers`.
 """
 
 from collections import defaultdict

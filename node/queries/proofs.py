@@ -157,7 +157,7 @@ def finish(store: ChainStore, collected: Collected, start: int) -> chain_types.P
 
 def _tree(inspector: ChainQueries) -> StateTree:
     state = inspector.sources.state
-    assert isinstance(state, StateTree), "an inspector of a whole chain reads its tree"
+    assert isinstance(state, StateTree), "queries on a whole chain read its tree"
     return state
 
 
@@ -234,7 +234,7 @@ def _with_archive(inspector: ChainQueries, claim: RoundClaim) -> Claim:
 def _transaction(inspector: ChainQueries, reference: str) -> tuple[TransactionClaim, Header]:
     store = inspector.sources.store
     stored = store.transaction(TransactionId(bytes.fromhex(inspector.transaction(reference)["id"])))
-    assert stored is not None, "the inspector has just found it"
+    assert stored is not None, "the query has just found it"
     leaves = [transaction.encoded for transaction in store.block(stored.height).transactions]
     path = inclusion_proof(leaves, stored.index)
     claim = TransactionClaim(stored.transaction.encoded, stored.index, len(leaves), path)

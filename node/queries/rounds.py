@@ -177,7 +177,7 @@ def round_json(
         "rounds": max(task.specification.rounds, found.slot.number),
         "rule": strategy_text(task),
         "attempt": found.slot.attempt,
-        **analysis_key(task.terms),  # type: ignore[typeddict-item]  # the inspector adds the optional `view`
+        **analysis_key(task.terms),  # type: ignore[typeddict-item]  # ChainQueries adds the optional `view`
         "expelled": [],
         "publishes_count": profile_of(task).publishes_count,
         "problem": "" if isinstance(found, LearningRound) else _problem(found, task),

@@ -1,6 +1,6 @@
-"""How a round's clusters came about: the text and the matrices that all front ends show.
+"""The text and similarity matrices with which all front ends explain a round's clusters.
 
-`queries.cluster_evidence` derives that evidence from the chain.
+`queries.cluster_evidence` derives the evidence from the chain.
 """
 
 from collections.abc import Callable, Iterator, Sequence

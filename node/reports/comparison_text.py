@@ -1,4 +1,4 @@
-"""Lays out a site's verdict and its models' metrics, for the terminal, the log and the dashboard. Decides nothing."""
+"""Formats a site's verdict and its models' metrics for the terminal, the log and the dashboard. Decides nothing."""
 
 from collections.abc import Sequence
 from statistics import fmean
@@ -213,7 +213,7 @@ def verdict(comparison: Comparison, site: str = "This site") -> str:
 
 
 def gain_text(journal: Sequence[JournalEntry], found: Verdict | None = None) -> str:
-    """A task's verdict. Without one, the last measured round's figures; empty if nothing was measured."""
+    """The gain over the local-only baseline as text: the verdict, else the last measured round's figures, or empty."""
     if found is not None:
         return verdict_text(found)
     if recipe_entries := [entry for entry in journal if has_custom_metrics(entry) and not entry.get("comparison")]:
@@ -261,7 +261,7 @@ def _last_measured(journal: Sequence[JournalEntry]) -> tuple[int, str, str]:
 
 
 def verdict_headline(found: Verdict, site: str = "This site") -> str:
-    """Such as `No clear difference`, or `This site does better alone after round 3`."""
+    """A verdict's first words, which the dashboard shows apart from the evidence, such as `No clear difference`."""
     headline = {
         "better": "Federated learning is better",
         "worse": f"{site} does better alone",

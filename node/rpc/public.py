@@ -1,6 +1,6 @@
 """The public API of `rpc.public_queries`: the chain and the tasks' results, without the token.
 
-Methods and pages are closed unless they are listed here. Answers come from an inspector that has neither the home nor
+Methods and pages are closed unless they are listed here. Answers come from a `ChainQueries` with neither the home nor
 the journal, so they cannot contain what the node has measured on its data.
 """
 
@@ -124,7 +124,7 @@ class _EmptyJournal(Journal):
 
 
 class _ChainInspector(ChainQueries):
-    """Takes only the members' names and the default task from the owner's inspector."""
+    """Takes only the members' names and the default task from the owner's `ChainQueries`."""
 
     def __init__(self, owners: ChainQueries) -> None:
         super().__init__(replace(owners.sources, journal=_EmptyJournal(owners.sources.journal.directory), home=None))

@@ -1,8 +1,8 @@
-"""What a signer answers: it signs known messages of one chain, votes and proposals once, and no more than it may.
+"""The remote signer's policy: it signs only known kinds of message for one chain, and never double-signs.
 
-A node asks for what it needs by itself: votes, proposals, its part in learning rounds, salts. What a person orders
-moves money or decides for others; whoever has taken over a node could order it too, so it needs a permission that is
-given where the signer is (`permissions`).
+A node gets what it needs unattended: votes, proposals, its part in learning rounds, salts. A person's commands move
+money or decide for others. An attacker who controls the node could issue them too, so they need a permission that is
+granted on the signer's machine (`permissions`).
 """
 
 import logging
@@ -81,7 +81,7 @@ class Refusal(Exception):
 
 
 class SigningPolicy:
-    """Answers for one key on one chain."""
+    """Validates and answers signing requests for one key on one chain."""
 
     def __init__(self, key: SecretKey, chain_id: ChainId, wal: SignerWal, is_allowed: Callable[[Act], bool]) -> None:
         self._key = key

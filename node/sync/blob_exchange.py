@@ -1,8 +1,7 @@
-"""Blobs between nodes: models and probe sets, fetched in checked chunks from whoever has them.
+"""Blob transfer between nodes: models and probe sets are fetched in verified chunks from any peer that has them.
 
-A download resumes after a restart, takes chunks from several peers at once (see `transfer`) and goes on with the next
-when one fails. What is wrong is noticed with the first wrong chunk, since the manifest's hash is the blob's id. The
-store keeps the files; this module moves them.
+A download resumes after a restart, takes chunks from several peers at once (see `transfer`), and moves on to another
+peer when one fails. Corruption is detected at the first wrong chunk, since the manifest's hash is the blob's id.
 """
 
 import logging
@@ -101,7 +100,7 @@ class _Shared:
 
 
 class BlobExchange:
-    """Fetches blobs from peers and serves the own ones."""
+    """Downloads blobs from peers into a `BlobStore`, and serves this node's blobs to them."""
 
     def __init__(
         self,

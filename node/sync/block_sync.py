@@ -1,9 +1,9 @@
-"""Catches up: fetches final blocks from peers that are ahead, until this node is where they are.
+"""Block sync: fetches final blocks from peers that are ahead, until this node has caught up.
 
-Several peers are asked at once for batches of blocks, which are used in order (`block_batches`). Every block is checked
-like any other: by its commit, by executing it, by its state root. A peer that sends something else is punished; one
-that doesn't answer, or holds up the others, is left alone for a while; a peer whose chain starts later is asked for
-what it has. There is always somebody to take over while anybody is there. Whose word counts is `claims`' business.
+Batches are requested from several peers at once, and applied in order (`block_batches`). Each block is verified as
+usual: its commit, its execution and its state root. A peer that sends anything else is penalised. One that does not
+respond, or delays the others, is skipped for a while; one whose chain starts later is asked only for what it has. Any
+remaining peer can take over. `claims` decides whose claimed height is believed.
 
 Old blocks of one batch are appended as a run (`chain.block_run`), with one write and one wake-up of the node's tasks.
 A run ends before an invalid block, which then begins the next run and is blamed on its sender.
@@ -80,11 +80,11 @@ FIRST_BLOCK = re.compile(rf"{Reason.PRUNED}: .*\bfirst=(\d{{1,16}})$")
 
 
 class BlockSync:
-    """Follows the highest height that a peer claims, as long as claims are backed by blocks.
+    """Syncs to the greatest height that a peer claims, as long as blocks back the claim.
 
     Attributes:
-        problem: why it can't catch up, in words for the operator; None while it can.
-        absence: whether what others have decided may be followed.
+        problem: a message for the operator on why the node cannot catch up; None while it can.
+        weak_subjectivity: decides whether blocks that others finalised may be trusted.
     """
 
     def __init__(

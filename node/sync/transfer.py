@@ -53,16 +53,16 @@ STEAL_AFTER_S = 1.0
 
 @dataclass(frozen=True, slots=True)
 class TransferCallbacks:
-    """What a transfer needs of the network.
+    """The network callbacks and settings of one blob transfer.
 
     Attributes:
-        request: asks a peer for one chunk; raises TransportError.
-        punish: counts a misdeed of a peer, with the reason.
+        request: asks a peer for one chunk; raises `TransportError`.
+        punish: records a peer's protocol violation, with the reason.
         patience_s: see `PATIENCE_S`.
         slowest_chunk_s: see `SLOWEST_CHUNK_S`.
         window: gives a peer's window, shared by all transfers; without it, each source has `CHUNKS_IN_FLIGHT`.
         holder: a peer that is known to have the blob, because it sent the manifest.
-        request_range: like `request`, for a number of consecutive chunks. The answer may have fewer.
+        request_range: like `request`, for a number of consecutive chunks. The response may have fewer.
         swarm: the partners of a shared download.
         progress: counts the chunks that arrive.
         is_paused: says whether further requests have to wait.
@@ -98,7 +98,7 @@ class _Source:
         requests: how many chunks it was asked for.
         chunks: how many it sent.
         is_dropped: whether it isn't asked any more.
-        window: used if the outlets have none.
+        window: used if the callbacks have none.
     """
 
     id: PeerId

@@ -1,12 +1,10 @@
-"""Whether this node was away for so long that it can't tell the network's history from a forged one.
+"""Weak subjectivity: protects a node that was offline for long against a long-range attack.
 
-Validators whose stake is free again can sign other blocks after any at which they voted, and lose nothing. A node whose
-last block is that old can't go by their signatures alone:
+Validators whose stake has unbonded can sign a fork from any block at which they voted, and lose nothing. A node whose
+last block is older than the trusting period therefore cannot rely on their signatures alone:
 
-    others have decided the next block      its operator names a block that the network has now; it follows up to there
-    nobody has, and it listened for that    all were away: it agrees with them on the next one
-
-What belongs here: that judgement. Who is asked for blocks is `block_sync`'s business, who is heard `node`'s.
+    peers have finalised the next block    the operator names a trusted recent block, and the node syncs to it
+    no peer has it after `LISTEN_S`        the whole network was offline, and the node takes part in consensus
 """
 
 from collections.abc import Callable
@@ -31,10 +29,10 @@ LISTEN_S = 10.0
 
 
 class WeakSubjectivityCheck:
-    """What a node that was away may believe.
+    """Decides from the age of the last block whether the node may follow peers' blocks, or take part in consensus.
 
     Attributes:
-        problem: what its operator has to do, in words; None while there is nothing.
+        problem: a message with the step that the operator must take; None if there is none.
     """
 
     def __init__(self, chain: Chain, trusted: Trust | None = None, wall_ms: Callable[[], int] = now_ms) -> None:

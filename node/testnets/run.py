@@ -1,7 +1,7 @@
 """A testnet from nothing to a report: homes, launcher, nodes, all learning rounds, checks; everything stopped again.
 
 What belongs here: the order of these steps and their deadlines. Each step is somebody else's: `homes`,
-`processes`, `report`; what is shown meanwhile is `progress`'.
+`processes`, `report`; `cli.testnets.progress` shows the progress.
 """
 
 import json

@@ -1,6 +1,6 @@
-"""Fingerprints a site's models: each one that it exports, and all that it holds before a deletion or new data.
+"""Records fingerprints of a site's models: at each export, and for all held models before a deletion or new data.
 
-The second step covers the exports of earlier versions, which recorded nothing.
+The latter covers the exports of earlier versions, which recorded nothing.
 """
 
 from collections.abc import Iterator, Sequence

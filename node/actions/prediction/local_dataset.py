@@ -17,7 +17,7 @@ from .local_models import fixed_dataset, task_records
 
 
 def unbound_choice_note(home: Home, found: Model) -> str:
-    """Which of several fitting datasets `actions.publishing.site_data` takes for a built-in model; empty if it has no choice."""
+    """Which of several fitting datasets `own_data` takes for a built-in model; empty if it has no choice."""
     store = DatasetStore.of(home)
     if len(store.names()) < 2 or fixed_dataset(home, found):
         return ""

@@ -1,4 +1,4 @@
-"""The dry run's trial of an exact analysis on the requester's own table. Nothing is sent or recorded."""
+"""Tests an exact analysis against the disclosure checks on the requester's table. Nothing is sent or recorded."""
 
 from collections.abc import Iterator
 

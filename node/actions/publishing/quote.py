@@ -50,7 +50,7 @@ class Pacing(TypedDict):
 
 
 class PublicationReview(learning_types.Publishing):
-    """The current cost and consequences of publishing a task."""
+    """The current cost, conditions and consequences of publishing a task, for review before payment."""
 
     name: str
     architecture: str

@@ -1,4 +1,4 @@
-"""The requester's own datasets as a draft would see them, for the forecasts of a dry run."""
+"""Loads the requester's datasets that fit a draft task, for the forecasts of a dry run."""
 
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""The requester's own dataset for a task that it publishes: chosen and checked before anything is paid."""
+"""Chooses and checks the requester's dataset for a task that it publishes, before anything is paid."""
 
 import json
 import shlex

@@ -1,6 +1,6 @@
 """The verbs that carry, shorten or repair the chain of a stopped home: export, import, prune, rollback, check.
 
-Reading the chain is `chain`'s. These hold the home's lock, so that no node starts meanwhile.
+`cli.chain.blocks` reads the chain. These hold the home's lock, so that no node starts meanwhile.
 """
 
 import sys

@@ -1,4 +1,4 @@
-"""The verbs about the chain: blocks, transactions, learning rounds, clusters, verification."""
+"""The commands that inspect and verify the chain: its blocks, transactions, learning rounds and clusters."""
 
 from contextlib import suppress
 from functools import partial

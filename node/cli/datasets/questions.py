@@ -1,4 +1,4 @@
-"""The question of `data add` whether a new dataset holds people of another."""
+"""Terminal prompts about datasets: whether a new one shares people with another, and which one a task uses."""
 
 import sys
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""The arguments, options and errors of the commands that create or open a testnet."""
+"""The arguments, options and error handling shared by the commands that create or open a testnet."""
 
 import sys
 from collections.abc import Iterator
@@ -30,6 +30,7 @@ MAX_NODES = 64
 
 
 def creation_options() -> OptionGroups:
+    """The options for creating a testnet, grouped by their heading in the help."""
     from .options import option_groups
 
     return option_groups(DATASETS, MAX_NODES)
@@ -61,6 +62,7 @@ def reporting_errors(task_file: Path | None = None) -> Iterator[None]:
 
 
 def open_testnet(directory: Path) -> "Testnet":
+    """Load the testnet in a folder. An error may suggest the current command, unless that names a node."""
     from bflnode.node.testnets.folder import load_testnet
 
     context = click.get_current_context()
@@ -82,6 +84,7 @@ def with_outcome(options: "TestnetOptions") -> "TestnetOptions":
 
 
 def show_counts(made: "Testnet") -> None:
+    """Print how a new testnet's samples were partitioned, if it has recorded that."""
     from bflnode.node.testnets.trial_summary import counts_text
 
     if made.samples is not None:
@@ -93,6 +96,7 @@ name_argument = click.argument("name", required=False)
 
 
 def chosen_names(name: str | None) -> tuple[str, ...]:
+    """The nodes that the argument NAME selects; empty for all nodes."""
     return () if name is None else (name,)
 
 

@@ -37,6 +37,7 @@ def export_model(home: "Home", found: "learning_types.Model", output: Path, *, i
 
 
 def warn_of_local_tensors(home: "Home", found: "learning_types.Model") -> None:
+    """Warn if a shared model's file lacks the personal layers or BatchNorm statistics that this site predicts with."""
     from bflnode.node.models.site_additions import has_local_tensors
     from bflnode.node.task_profile import Personalisation
 
@@ -67,6 +68,7 @@ def write_described(
 
 
 def file_description(home: "Home", found: "learning_types.Model") -> "ModelDescription":
+    """The metadata for a shared model's file, including its class names and schema."""
     from bflnode.node.actions.prediction.file_contents import global_description
     from bflnode.node.cli.datasets.data import data_sets
     from bflnode.node.models.class_sources import class_name_files
@@ -159,6 +161,7 @@ def _program(content: bytes, form: str, predictor: "Predictor | None", raw_image
 
 
 def write_file(output: Path, content: bytes, *, is_private: bool = True) -> None:
+    """Write a file atomically; raises `CommandError` if that fails."""
     from bflnode.storage.durable import atomic_file
 
     try:

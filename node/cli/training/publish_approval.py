@@ -1,4 +1,4 @@
-"""The approval of `task publish --approve`: planned for the draft, before anything is paid."""
+"""Plans the requester's approval for `task publish --approve` from the draft, before anything is paid."""
 
 import json
 import shlex

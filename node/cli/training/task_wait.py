@@ -26,6 +26,7 @@ POLL_S = 0.5
 
 
 def wait_through_restarts(home: "Home", reference: str) -> None:
+    """Wait for a task to end, reconnecting if the node restarts; raises `UnreachableError` if it stays down."""
     from bflnode.node.actions.waiting import Reconnection
     from bflnode.node.queries.reader import open_reader
     from bflnode.node.support.wait_notices import RECONNECT_S

@@ -1,4 +1,4 @@
-"""The verbs about tasks: see them, order a model, take part in one, and get the result."""
+"""The `task` commands that list, show, publish, cancel, register for and leave tasks."""
 
 import json
 from collections.abc import Mapping
@@ -391,6 +391,12 @@ def _approval_options(home: "Home", options: dict[str, Any], *, wait: bool) -> d
     return {"name": name, **flags}
 
 
+def data_request(approval: Mapping[str, Any], *, is_approving: bool, may_ask: bool) -> DataRequest:
+    """The options of `task publish` for this node's dataset. `approval` has the arguments for `task approve`."""
+    ask = ask_dataset if may_ask and has_terminal() else None
+    return DataRequest(approval["name"], is_approving, asks_owner=is_approving, ask=ask)
+
+
 def _emit_and_approve(
     answer: dict[str, Any], home: "Home", agreed: "ApprovalPlan", name: str, *, as_json: bool, yes: bool
 ) -> None:
@@ -629,9 +635,3 @@ def _id(found: "learning_types.Task") -> "Hash":
     from bflnode.consensus.codec.types import Hash
 
     return Hash(bytes.fromhex(found["id"]))
-
-
-def data_request(approval: Mapping[str, Any], *, is_approving: bool, may_ask: bool) -> DataRequest:
-    """`approval` has the arguments for `task approve`."""
-    ask = ask_dataset if may_ask and has_terminal() else None
-    return DataRequest(approval["name"], is_approving, asks_owner=is_approving, ask=ask)

@@ -1,4 +1,4 @@
-"""Reviewing and signing the members' decisions. Functions raise `HomeError` with the cause and the next step."""
+"""Reviews and signs governance decisions. Functions raise `HomeError` with the cause and the next step."""
 
 import time
 from collections.abc import Iterator

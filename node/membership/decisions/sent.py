@@ -1,4 +1,4 @@
-"""The decisions that a node exchanges with other members: their storage, and their redrafting.
+"""Stores and redrafts the decisions that a node exchanges with other members.
 
 Signatures cover a decision's number, so they lapse when another decision takes it. Every node then drafts the same
 actions with the next number and the same last height. All nodes thus get the same new draft without a message.

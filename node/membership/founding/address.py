@@ -1,4 +1,4 @@
-"""A home's address and proxy: storing them, and noticing that the machine has lost the address."""
+"""Validates and stores a node's advertised address and proxy, and warns if the machine has lost that address."""
 
 import errno
 import ipaddress

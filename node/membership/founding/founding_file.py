@@ -1,14 +1,12 @@
-"""The genesis file of a founded network: the genesis, and beside it who founded it.
+"""Reads and writes a founded network's genesis file, and recognises the genesis of a reachable testnet.
 
     {…the genesis…, "founding": {"members": [signed members], "network_keys": [the key, sealed for each of them],
                                  "schema": of tables, whose hash the genesis has,
                                  "manifest": text of the task's manifest, likewise,
                                  "dictionary": the data dictionary}}
 
-Members are in the order of their accounts. The chain doesn't know this part: nodes find their first peers in it,
-founders what they have signed, and newcomers how to read their tables.
-
-What belongs here: writing and reading that part.
+Members are in the order of their accounts. The `founding` part is not on the chain. It gives nodes their first peers,
+founders the terms that they signed, and new members the schema for their tables.
 """
 
 import json
@@ -198,5 +196,8 @@ def _schema(genesis: Genesis, document: Any) -> "Schema | None":
 
 
 def is_reachable_testnet(genesis: Genesis) -> bool:
-    """Whether a genesis has a task and no admission key. That of `found --name`, and a continued one, has no task."""
+    """Whether a genesis is of a testnet that takes guests from other machines: it has a task and no admission key.
+
+    The genesis of `found --name`, and that of a continued chain, has no task.
+    """
     return bool(genesis.tasks) and not genesis.has_admission_key

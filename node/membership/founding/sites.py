@@ -82,12 +82,12 @@ TAKEN_FOLDERS = ("run", "spare", "blobs")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SiteNetworkOptions:
-    """What somebody says of a network of sites.
+    """The user's options for founding a network from sites whose data is all on this machine.
 
     Attributes:
-        target: the column to predict, where data are tables and nobody has written a schema.
-        cuts: numbers at which that column is cut into classes.
-        settings: of the network's file.
+        target: the column to predict, for tables without a schema.
+        cuts: the thresholds that divide the target into classes.
+        settings: settings for the network file.
         unit: the column that identifies the person.
         drafting: fields of `DraftOptions`, for a schema that is drafted from the tables.
         labels: the labels table of images and its column of file names, if the reader cannot find them.

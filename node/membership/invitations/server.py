@@ -1,4 +1,4 @@
-"""The inviting node's side of JOIN. An invitation yields the terms, the genesis file and one draft.
+"""The server side of the JOIN protocol. An invitation yields the terms, the genesis file and one draft decision.
 
 The draft is unsigned, except in a reachable testnet.
 """
@@ -48,7 +48,7 @@ def _is_listable(name: str) -> bool:
 
 
 class InvitationServer:
-    """Answers the holders of this member's invitations. `names` gives the accounts of the members' shared names."""
+    """Serves JOIN requests for this member's invitations. `names` maps the members' shared names to accounts."""
 
     def __init__(self, home: Home, chain: Chain, account: AccountId, names: Callable[[], Mapping[str, str]]) -> None:
         self._names = names

@@ -17,7 +17,7 @@ library is upgraded, the modules `libp2p_…` are to be reviewed.
          and steals half of the connections                                 -> `listening.check_port_is_free`
     [29] with fewer connections than half the maximum, and none required,
          it dials any address a peer has told it, on every disconnect       -> `_NoAutoConnector`
-    [31] one address may hold every slot and every handshake                -> `gate.Gate`
+    [31] one address may hold every slot and every handshake                -> `ConnectionGater`
     [32] a private network's nonce that comes in two pieces is an error     -> `libp2p_upgrades._WholeReads`
     [34] a message's length in negotiation is the buffer that is asked of
          the system: a stranger's first ten bytes raise MemoryError         -> `libp2p_upgrades._WholeReads`

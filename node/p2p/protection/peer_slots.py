@@ -1,12 +1,12 @@
-"""Who has a place at a node when places are short: strangers can't keep out those that the node wants. No network here.
+"""Allocates peer slots by priority, so that unknown peers cannot crowd out wanted ones. No I/O.
 
-    RESERVED   configured, or speaks for a validator: has a place always, a stranger's if there is no other
-    MEMBER     speaks for an account of the chain: has a stranger's place where all are taken
-    STRANGER   has said hello, as anybody may
-    NEW        hasn't yet: a few connections more, for as long as a hello takes
+    RESERVED   a configured peer or a validator: always gets a slot, if necessary an unknown peer's
+    MEMBER     has an account on the chain: takes an unknown peer's slot if all are in use
+    STRANGER   an unknown peer that has completed the hello handshake, as anybody may
+    NEW        has not completed it yet: gets one of a few extra slots until then
 
-Which peer is what is `peers`' business. Sockets are counted before anybody knows whose they are (`ConnectionGater`):
-the last of them are for hosts of those that have a place in any case.
+`p2p.peers` assigns the priorities. `ConnectionGater` counts sockets before their peers are identified, and keeps the
+last ones for the hosts of reserved peers.
 """
 
 from collections import Counter
@@ -32,7 +32,7 @@ MAX_HOSTS_PER_PEER = 4
 
 
 class PeerPriority(IntEnum):
-    """How much a node wants a peer."""
+    """A peer's priority for a slot, in ascending order."""
 
     NEW = 0
     STRANGER = 1
@@ -54,16 +54,16 @@ class Placement:
 
 
 class PeerSlots:
-    """The places of a node.
+    """Decides whether a new connection gets a peer slot, and which peer it displaces.
 
     Args:
-        max_peers: for peers that have said hello, but for reserved ones.
-        beside: for those that haven't yet.
-        clock: in seconds.
+        max_peers: slots for peers that have completed the hello handshake, not counting reserved peers.
+        beside: extra slots for peers that have not completed it yet.
+        clock: returns the time in seconds.
 
     Attributes:
-        priority_of: what a peer is to the node, connected or not.
-        followers: how many connected members have a follower's place now, in addition to `max_peers`.
+        priority_of: returns the priority of any peer, connected or not.
+        followers: returns the number of connected members in follower slots, which add to `max_peers`.
     """
 
     def __init__(

@@ -1,7 +1,4 @@
-"""What a misdeed costs a peer, and what follows: it is counted, and who has too many is banned and sent away.
-
-What a misdeed is, those say who see it. How a score fades is in `scores`, how long a ban holds in `bans`.
-"""
+"""Penalties for protocol violations, which callers detect. `scores` has their decay, and `bans` a ban's duration."""
 
 import logging
 from collections import Counter
@@ -24,17 +21,15 @@ VIOLATION_COST = 30.0
 
 
 class PeerPenalties:
-    """Judges peers by what they did.
+    """Charges protocol violations to peers' scores, and bans and disconnects a peer with too many.
 
     Args:
-        own: this node's id: gossip that it publishes comes to itself first, and is nobody's misdeed.
-        scores: of all peers.
-        bans: where a ban is entered.
-        refused: counts misdeeds by reason, for `status`.
-        send_away: ends the session with a banned peer, soon, and tells it why.
+        own: this node's id. It is never penalised, since the node also receives its own gossip.
+        refused: counts violations by reason, for `status`.
+        send_away: schedules the end of a banned peer's session, and tells the peer why.
 
     Attributes:
-        may_ban: until the network is left: what breaks then is no peer's fault.
+        may_ban: False once the node is leaving the network, when failures are not a peer's fault.
     """
 
     def __init__(

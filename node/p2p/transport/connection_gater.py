@@ -1,6 +1,6 @@
-"""Which inbound connections a node takes, by the address that they come from. No network here.
+"""Limits inbound connections by source address, before the handshake costs CPU time. No I/O.
 
-It is asked before the handshake, which costs CPU; who has a place once he has said who he is, is in `peer_slots`.
+Once a peer is identified, `protection.peer_slots` decides whether it gets a slot.
 """
 
 import sys
@@ -25,17 +25,15 @@ _ACCEPT = "accept"
 
 
 class ConnectionGater:
-    """Which inbound connections are taken at all, by address.
-
-    Addresses are what `hosts.source_of` makes of them.
+    """Accepts or refuses inbound connections by their address, as normalised by `hosts.source_of`.
 
     Args:
         is_banned: whether an IP address is banned.
-        max_connections: of one address, handshakes included. Generous: the machines of an organisation may share one.
-        clock: in seconds.
-        max_sockets: of all addresses together, but for reserved ones.
-        is_reserved: whether an IP address may have more.
-        extra_sockets: added to `max_sockets` now, for connected followers.
+        max_connections: the limit per address, handshakes included. Generous: an organisation may have one address.
+        clock: returns the time in seconds.
+        max_sockets: the limit for all addresses together, which only reserved addresses may exceed.
+        is_reserved: whether an IP address is reserved.
+        extra_sockets: returns the current addition to `max_sockets` for connected followers.
     """
 
     def __init__(

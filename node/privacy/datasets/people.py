@@ -1,7 +1,7 @@
 """Whether two datasets of a home hold the same people, by identifiers, raw records, table rows or their folder.
 
 Stored datasets are compared by their own content, so it does not matter which release or command stored them.
-`inheritance` draws the consequences.
+`owner.inheritance` draws the consequences.
 """
 
 from collections.abc import Iterator, Sequence

@@ -14,13 +14,14 @@ from bflnode.consensus.chain.screen_records import NO_REPORT
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.rounds.screening.label_check import label_report
 from bflnode.fl.data.manifest import Preprocessing
-from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.fl.data.samples import LabelledData, Shard, concatenated
 from bflnode.fl.encoders import resolve_encoder
 from bflnode.fl.methods.method import Update as TrainedUpdate
 from bflnode.fl.models.inference import logits
 from bflnode.fl.models.networks import load_classifier
 from bflnode.fl.simulation.client_round import ClientJob, ClientResult, ClientRunner, in_groups
 from bflnode.fl.simulation.population import Population, population_of_sites
+from bflnode.fl.train.prior import with_site_rates
 from bflnode.node.experiments.chain import VirtualChain
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.run import checked_methods, population_options
@@ -63,6 +64,11 @@ class Trained:
     personalised: list[nn.Module]
     updates: list[list[Update]]
 
+    @property
+    def delivered(self) -> nn.Module:
+        """The result with the class rates of all sites, as a network delivers it. `result` assumes equal rates."""
+        return with_site_rates(self.result, concatenated([shard.train for shard in self.shards]), smooths_rates=True)
+
 
 def train(case: Case, split: Split, seed: int, scratch: Path, settings: dict[str, Any]) -> Trained:
     """Run the task with these further settings of the experiment."""
@@ -91,7 +97,7 @@ def run(case: Case, split: Split, seed: int, scratch: Path, settings: dict[str, 
     """`train`, with every site's personalised model as its served one; `benchmarks.small_sites` measures the choice."""
     task = train(case, split, seed, scratch, settings)
     outside = task.inputs[split.outside]
-    result = logits(task.result, outside)
+    result = logits(task.delivered, outside)
     return Delivery(
         architecture=task.architecture,
         rounds=len(task.updates),

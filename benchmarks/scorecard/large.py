@@ -113,7 +113,7 @@ def _train_table(case: Case, split: Split, settings: Mapping[str, Any], seed: in
     if task.trains_locally:
         given = {"architecture": task.architecture, "rounds": task.rounds, "evaluate_every": task.rounds}
         trained = experiment.train_shards(shards, data.inputs, seed, scratch / "experiment", given)
-        return Models(network, task.rounds, ordered(logits(trained.result, outside)))
+        return Models(network, task.rounds, ordered(logits(trained.delivered, outside)))
     if not task.grows_trees:
         noise = "local" if task.epsilon else "none"
         *_, last = tabular_network.run_task(schema, shards, noise, seed, task.rounds)
@@ -136,7 +136,7 @@ def _train_head(case: Case, split: Split, seed: int, scratch: Path) -> Models:
     if case.has_unequal_sizes:
         served = served_model(serving.network_job(task, 0, seed, scratch), task.shards[0], outside)
     missed = sum(update.cluster is None for one in task.updates for update in one)
-    return Models(task.architecture, len(task.updates), logits(task.result, outside), served, missed)
+    return Models(task.architecture, len(task.updates), logits(task.delivered, outside), served, missed)
 
 
 def served_model(job: SiteScoreJob, shard: Shard, outside: np.ndarray) -> tuple[str, np.ndarray]:

@@ -196,16 +196,20 @@ def collect(case: Case, split: Split, folder: Path) -> Delivery:
             found = torch.cat([model(batch) for batch in own_inputs[split.outside].split(64)]).numpy()
         return in_class_order(found, model.class_names, split.data.classes)
 
+    def class_counts(rows: np.ndarray) -> list[float]:
+        return [np.sum(split.data.outcomes[rows] == name) + 0.5 for name in result.class_names]
+
     sites = []
     for home, rows in zip(homes, split.sites.values(), strict=True):
         served, shared = bflnode.load_model(home), bflnode.load_model(home, which="global")
         record = model_record(home)
         positions = training_positions(own_data(Home(home), record), inputs[rows].numpy(), split.data.take(rows))
+        if shared.class_rates is not None:  # they are those of all sites
+            shared = bflnode.load_model(home, which="global", class_rates=class_counts(rows[positions]))
         sites.append(SiteDelivery(rows[positions], record["site"]["served"], outputs(served), outputs(shared)))
     result_outputs = pooled_rates_outputs = outputs(result)
     if result.class_rates is not None:
-        outcomes = split.data.outcomes[np.concatenate([site.training_rows for site in sites])]
-        counts = [np.sum(outcomes == name) + 0.5 for name in result.class_names]
+        counts = class_counts(np.concatenate([site.training_rows for site in sites]))
         pooled_rates_outputs = outputs(bflnode.load_model(file, class_rates=counts))
     updates = read_updates(homes)
     return Delivery(

@@ -1,4 +1,4 @@
-"""Paired runs of the grid's tasks that measure screening's clip: under faults, and with honest sites.
+"""Paired runs of the grid's tasks that measure what a faulty site costs gradient training.
 
 `studies` lists the runs, `measure` scores one, and `report` compares them.
 """

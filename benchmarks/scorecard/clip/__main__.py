@@ -1,7 +1,7 @@
-"""Measure screening's clip by paired runs on a ledger: under faults, with honest sites, and with other settings.
+"""Measure by paired runs on a ledger what a faulty site costs gradient training, also with stricter settings.
 
 \b
-    python -m benchmarks.scorecard.clip FOLDER
+    python -m benchmarks.scorecard.clip FOLDER --runs clip.csv
     python -m benchmarks.scorecard.clip FOLDER faults --runs trial.csv --consortium 'digits-*'
 
 It adds the studies' missing runs to the file of --runs, and prints their tables. The same command resumes after
@@ -21,10 +21,8 @@ from bflnode.fl.encoders.checkpoint import EncoderError
 from bflnode.storage.durable import atomic_file
 
 from .measure import measure
-from .report import COLUMNS, TABLES, fault_rows, select
+from .report import COLUMNS, TABLES, select
 from .studies import CONSORTIA, RULES, STUDIES, Key
-
-STORED = Path(__file__).parents[2] / "stored" / "clip.csv"
 
 
 def read(path: Path) -> pd.DataFrame:
@@ -67,19 +65,9 @@ def add_missing_runs(keys: list[Key], folder: Path, path: Path) -> None:
 @click.argument("studies", nargs=-1, type=click.Choice(list(STUDIES)))
 @click.option("--consortium", "pattern", default="*", help="Run only the consortia that match.")
 @click.option(
-    "--runs",
-    "path",
-    type=click.Path(dir_okay=False, path_type=Path),
-    default=STORED,
-    help="File of the runs. Default: benchmarks/stored/clip.csv. Give a new file to repeat the measurements.",
+    "--runs", "path", type=click.Path(dir_okay=False, path_type=Path), required=True, help="The runs' CSV file."
 )
-@click.option(
-    "--fault-rows",
-    "rows_path",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="Write the rows for the table of faults to this file, such as benchmarks/stored/faults_updates.csv.",
-)
-def main(folder: Path, studies: tuple[str, ...], *, pattern: str, path: Path, rows_path: Path | None) -> None:
+def main(folder: Path, studies: tuple[str, ...], *, pattern: str, path: Path) -> None:
     for name in studies or STUDIES:
         keys = [key for key in STUDIES[name] if fnmatch(key.consortium, pattern)]
         add_missing_runs(keys, folder, path)
@@ -87,8 +75,6 @@ def main(folder: Path, studies: tuple[str, ...], *, pattern: str, path: Path, ro
             runs = select(read(path), keys)
             click.echo(f"\n{name}: {len(runs)} runs, {runs['cpu_s'].sum() / 60:.1f} CPU minutes\n")
             click.echo(TABLES[name](runs))
-    if rows_path is not None:
-        write(rows_path, fault_rows(select(read(path), STUDIES["faults"])))
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ from bflnode.fl.aggregate.paa_prototypes import serialize_samples
 from bflnode.fl.data.samples import LabelledData
 from bflnode.node.experiments.chain import FinalPayout
 
-from .studies import Consortium, Rules
+from .studies import Consortium
 
 VALIDATION_SAMPLES = 250
 """They are outside samples of the first group, and affect only the pay."""
@@ -45,10 +45,9 @@ def _prepared(layout: Layout, folder: Path, seed: int) -> tuple[Sites, TrainingC
     return draw(layout, folder, seed), {}
 
 
-def measure(consortium: Consortium, cell: Cell, rules: Rules, seed: int, folder: Path) -> dict[str, float]:
+def measure(consortium: Consortium, cell: Cell, rules: dict[str, object], seed: int, folder: Path) -> dict[str, float]:
     sites, trained = _prepared(cell.layout, folder, seed)
-    settings = {"edition": rules.edition, "seeds": [seed], "task": consortium.task | rules.task}
-    settings["training"] = {"device": "cpu"} | consortium.training
+    settings = {"seeds": [seed], "task": consortium.task | rules}
     with TemporaryDirectory() as scratch, patch("os.fsync"):  # no file outlives the run
         run = _Run(cell, sites, settings, Path(scratch, "task"), trained)
         rounds = {record.number: run.chain.settled(record.number) for record in run.rounds()}

@@ -6,7 +6,7 @@ import pandas as pd
 
 from benchmarks.result_tables import estimate, table
 
-from .studies import CONSORTIA, DEFAULT, NO_FAULT, WIDE, Key
+from .studies import CONSORTIA, DEFAULT, NO_FAULT, Key
 
 COUNTS = ["honest_updates", "honest_left_out", "honest_clipped", "clipped_rounds"]
 COLUMNS = [*Key._fields, "result", "received", "lowest_pay", "faulty_pay", *COUNTS, "cpu_s", "commit"]
@@ -61,21 +61,6 @@ def fault_table(runs: pd.DataFrame) -> str:
     return _by_rules(with_losses(runs))
 
 
-def honest_table(runs: pd.DataFrame) -> str:
-    """All losses are against the wide clip."""
-    paired, lines = with_losses(runs, WIDE), []
-    for name, own in [*paired.groupby("consortium", sort=False), ("all", paired)]:
-        wide, default = (own[own["rules"] == rules] for rules in (WIDE, DEFAULT))
-        rounds = sum(CONSORTIA[one].event.rounds for one in default["consortium"])
-        clipped = [_percent_clipped(wide), _percent_clipped(default), f"{default['clipped_rounds'].sum()} of {rounds}"]
-        left_out = [str(wide["honest_left_out"].sum()), _left_out(default)]
-        lines.append(
-            [name, str(len(default)), _loss(default["loss"]), _loss(default["received_loss"]), *clipped, *left_out]
-        )
-    titles = ["consortium", "seeds", "global model's loss", "received models' loss", "clipped if wide", "clipped"]
-    return table([*titles, "rounds with a clip", "left out if wide", "left out"], lines)
-
-
 def advice_table(runs: pd.DataFrame) -> str:
     """All losses are against the default settings without a fault."""
     lines = []
@@ -103,7 +88,5 @@ def fault_rows(runs: pd.DataFrame) -> pd.DataFrame:
 
 TABLES: dict[str, Callable[[pd.DataFrame], str]] = {
     "faults": fault_table,
-    "wide": fault_table,
-    "honest": honest_table,
     "advice": advice_table,
 }

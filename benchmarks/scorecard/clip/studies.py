@@ -5,18 +5,16 @@ from dataclasses import dataclass, field
 from itertools import product
 from typing import Literal, NamedTuple
 
-from benchmarks.scorecard.grid.cells import SCALES, Cell, Drawn, Event, Layout, Scored, TimedEvent
+from benchmarks.scorecard.grid.cells import SCALES, Cell, Drawn, Event, Layout, TimedEvent
 
 
 @dataclass(frozen=True, slots=True)
 class Consortium:
-    """A layout, whose last site may be faulty, with its honest event and further settings of its experiment."""
+    """A layout, whose last site may be faulty, with further settings of its task."""
 
     layout: Layout
     kind: Literal["mlp", "cnn", "encoder head", "private gradient training"] = "mlp"
-    event: Event = field(default_factory=Event)
     task: dict[str, object] = field(default_factory=dict)
-    training: dict[str, object] = field(default_factory=dict)
 
     @property
     def sites(self) -> str:
@@ -26,15 +24,7 @@ class Consortium:
         return "equal" if len(set(self.layout.sizes)) == 1 else "unequal"
 
     def cell(self, fault: str) -> Cell:
-        return Cell(self.layout, self.event if fault == NO_FAULT else FAULTS[fault])
-
-
-@dataclass(frozen=True, slots=True)
-class Rules:
-    """A task's edition, and its settings beyond the defaults."""
-
-    edition: int = 12
-    task: dict[str, object] = field(default_factory=dict)
+        return Cell(self.layout, Event() if fault == NO_FAULT else FAULTS[fault])
 
 
 class Key(NamedTuple):
@@ -46,7 +36,7 @@ class Key(NamedTuple):
     rules: str
 
 
-NO_FAULT, WIDE, DEFAULT = "none", "wide clip", "default"
+NO_FAULT, DEFAULT = "none", "default"
 SCALED = ("x2", "x3")
 
 FAULTS = {
@@ -56,50 +46,26 @@ FAULTS = {
 }
 
 _BY_CONTRIBUTION = {"pay": "shapley", "split": {"value": 90, "reputation": 0}}
-RULES = {
-    WIDE: Rules(11),  # it clips at twice the usual norm, as joint rounds do
-    DEFAULT: Rules(),
-    "multi-krum": Rules(task={"combination": "multi-krum", "screen": "on", **_BY_CONTRIBUTION}),
-    "median": Rules(task={"combination": "median", "pay": "shapley"}),
-    "strict": Rules(task={"screen": "strict"}),
-    "norm-clipping": Rules(task={"combination": "norm-clipping", "screen": "on"}),
+RULES: dict[str, dict[str, object]] = {
+    DEFAULT: {},
+    "multi-krum": {"combination": "multi-krum", "screen": "on", **_BY_CONTRIBUTION},
+    "median": {"combination": "median", "pay": "shapley"},
+    "strict": {"screen": "strict"},
+    "norm-clipping": {"combination": "norm-clipping", "screen": "on"},
 }
+"""A task's settings beyond the defaults."""
 
 
-def _sites(data: str, sizes: tuple[int, ...], skew: str = "equal") -> Drawn:
-    return Drawn(data, "0" * len(sizes), 10, skew, sizes=sizes)
+def _sites(data: str, sizes: tuple[int, ...]) -> Drawn:
+    return Drawn(data, "0" * len(sizes), 10, "equal", sizes=sizes)
 
 
 _EQUAL, _DOMINANT, _SPREAD = (200,) * 5, (3000, 100, 150, 200, 300), (3000, 100, 300, 310, 1000)
-_SMALL_DOMINANT, _DIGITS, _MIXED = (550, 50, 75, 100, 200), (30, 80, 80, 900, 300), (600, 200, 200, 200, 200)
-_LATE = {"event": TimedEvent(is_late=True, rounds=20, number=16), "training": {"learning_rate": 0.01}}
+_SMALL_DOMINANT, _DIGITS = (550, 50, 75, 100, 200), (30, 80, 80, 900, 300)
 
-_UNUSUAL = {
-    "fashion-equal": Consortium(_sites("fashion", _EQUAL)),
+_LARGE = {
     "fashion-dominant": Consortium(_sites("fashion", _DOMINANT)),
-    "fashion-dominant-by-samples": Consortium(_sites("fashion", _DOMINANT), task={"weighting": "samples"}),
-    "fashion-dominant-skew": Consortium(_sites("fashion", _DOMINANT, "skewed-rest")),
     "fashion-spread": Consortium(_sites("fashion", _SPREAD)),
-    "fashion-one-class": Consortium(_sites("fashion", _MIXED, "one-class")),
-    "fashion-mostly-one-class": Consortium(_sites("fashion", _MIXED, "mostly-one-class")),
-    "fashion-mostly-one-class-equal": Consortium(_sites("fashion", _EQUAL, "mostly-one-class")),
-    "fashion-one-class-seven": Consortium(_sites("fashion", (200,) * 7, "one-class")),
-    "fashion-extreme-skew": Consortium(_sites("fashion", _EQUAL, "extreme")),
-    "fashion-tiny": Consortium(_sites("fashion", (1000, 1000, 40, 40, 40)), task={"min_steps": 0}),
-    "fashion-late-large": Consortium(_sites("fashion", _MIXED[::-1], "new-classes"), **_LATE),
-    "fashion-late": Consortium(_sites("fashion", _EQUAL, "new-classes"), **_LATE),
-    "fashion-large-group": Consortium(Drawn("fashion", "11000", 10, "equal", "rotation", (1500, 1500, 150, 150, 150))),
-}
-_COSTLY = {
-    "fashion-dominant-long": Consortium(_sites("fashion", _DOMINANT), event=Event(rounds=30)),
-    "fashion-cnn-dominant": Consortium(_sites("fashion-convnet", _DOMINANT), "cnn"),
-}
-_SCORECARD = {
-    "banking77": Consortium(Scored("banking77", "0000"), "encoder head"),
-    **{name: Consortium(Scored(name, "0000"), "cnn") for name in ("signs", "pacs", "clothing", "solar", "steel")},
-    "hands": Consortium(Scored("hands", "00000", "resnet18"), "encoder head"),
-    "garments": Consortium(Scored("garments", "00000", "resnet18"), "encoder head"),
-    "reviews": Consortium(Scored("reviews", "00000", "minilm"), "encoder head"),
 }
 _CHEAP = {
     "spoken-equal": Consortium(_sites("spoken", _EQUAL)),
@@ -115,7 +81,7 @@ _CNN = {
 _PRIVATE = {
     "private-equal": Consortium(_sites("fashion", (1000,) * 5), "private gradient training", task={"epsilon": 2}),
 }
-CONSORTIA = _UNUSUAL | _COSTLY | _SCORECARD | _CHEAP | _CNN | _PRIVATE
+CONSORTIA = _LARGE | _CHEAP | _CNN | _PRIVATE
 
 
 def _runs(consortia: Iterable[str], seeds: Iterable[int], faults: Iterable[str], rules: Iterable[str]) -> Iterator[Key]:
@@ -129,16 +95,10 @@ _SEEDS = (21, 22, 23)
 STUDIES = {
     "faults": [
         *_runs(_CHEAP, _SEEDS, FAULTS, [DEFAULT]),
-        *_runs(["fashion-dominant", "fashion-spread"], _SEEDS, SCALED, [DEFAULT]),
+        *_runs(_LARGE, _SEEDS, SCALED, [DEFAULT]),
         *_runs(_CNN, _SEEDS[:1], FAULTS, [DEFAULT]),
         *_runs(_CNN, _SEEDS[1:], SCALED, [DEFAULT]),
         *_runs(_PRIVATE, _SEEDS[:2], ("x3", "x100", "sign", "wrong", "noise", "x100-once"), [DEFAULT]),
-    ],
-    "wide": [*_runs(["spoken-equal", "fashion-dominant", "fashion-spread"], _SEEDS, ["x3"], [WIDE])],
-    "honest": [
-        *_runs(_UNUSUAL, _SEEDS, (), (WIDE, DEFAULT)),
-        *_runs(_COSTLY, _SEEDS[:1], (), (WIDE, DEFAULT)),
-        *_runs(_SCORECARD, _SEEDS[:1], (), (WIDE, DEFAULT)),
     ],
     "advice": [
         *_runs(["spoken-equal"], _SEEDS, ("sign", "wrong", "noise", "x3", "x3+count"), (DEFAULT, "multi-krum")),

@@ -48,17 +48,7 @@ class TwoClasses:
     shift: Literal["none"] = "none"
 
 
-@dataclass(frozen=True, slots=True)
-class Scored:
-    """The scorecard's partition of a case of images or texts. `encoder` replaces the case's own."""
-
-    case: str
-    groups: str
-    encoder: str = ""
-    shift: Literal["none"] = "none"
-
-
-Layout = Drawn | TwoClasses | Scored | GroupedCase
+Layout = Drawn | TwoClasses | GroupedCase
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +83,7 @@ class Event:
 
 @dataclass(frozen=True, slots=True)
 class TimedEvent(Event):
-    """A late site joins in round `number`, or a fault of the update lasts only for that round.
+    """A fault of the update that lasts only for the round `number`.
 
     This is a class of its own because a stored run is identified by its cell's `repr`.
     """
@@ -102,10 +92,6 @@ class TimedEvent(Event):
 
     def __post_init__(self) -> None:
         assert self.fault not in ("wrong", "liar"), "a site has the same labels in every round"
-
-    @property
-    def joining_round(self) -> int:
-        return self.number if self.is_late else 1
 
     @property
     def faulty_rounds(self) -> range:

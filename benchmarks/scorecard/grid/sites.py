@@ -10,13 +10,13 @@ from sklearn.datasets import load_digits
 from torch import nn
 
 from benchmarks import odd_sites
-from benchmarks.scorecard.cases import BOTH_SIZES, Case, Dataset, class_weights, load, partition, training_and_test
+from benchmarks.scorecard.cases import Case, Dataset, class_weights, load, training_and_test
 from benchmarks.scorecard.grouped_cases import GROUPED_CASES, GroupedCase, _shifted, grouped_partition
 from benchmarks.scorecard.nodes import model_inputs
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.inference import logits
 
-from .cells import Drawn, Layout, Scored, TwoClasses
+from .cells import Drawn, Layout, TwoClasses
 
 SOURCES = {
     "fashion": GROUPED_CASES["skew-ten"],
@@ -73,9 +73,7 @@ class Sites:
         return 100 * weights[:, used] @ is_right / weights.sum(axis=1)
 
 
-def source_of(layout: Drawn | Scored | GroupedCase) -> Case:
-    if isinstance(layout, Scored):
-        return replace(BOTH_SIZES[layout.case], encoder=layout.encoder or BOTH_SIZES[layout.case].encoder)
+def source_of(layout: Drawn | GroupedCase) -> GroupedCase:
     return SOURCES[layout.data] if isinstance(layout, Drawn) else layout
 
 
@@ -86,14 +84,13 @@ def draw(layout: Layout, folder: Path, seed: int) -> Sites:
     if isinstance(layout, Drawn):
         data, rows, outside, weights, members = _partition(layout, _load(case, folder), seed)
     else:
-        divide = grouped_partition if isinstance(case, GroupedCase) else partition
-        split = divide(case, _load(case, folder), seed)
+        split = grouped_partition(case, _load(case, folder), seed)
         data, outside, weights = split.data, split.outside, split.weights
         rows = [training_and_test(own)[0] for own in split.sites.values()]
         groups = np.array(list(map(int, layout.groups)))
         members = np.array([weights[groups == one].any(axis=0) for one in np.unique(groups)])
     whole = LabelledData(model_inputs(case, data), data.targets, data.classes)
-    settings = {"architecture": case.model if isinstance(case, GroupedCase) else "", "encoder": case.encoder}
+    settings = {"architecture": case.model, "encoder": case.encoder}
     balanced = _balanced(whole.take(outside), members)
     return Sites(settings, [whole.take(own) for own in rows], whole.take(outside), weights, balanced)
 
@@ -118,17 +115,6 @@ def class_rates(skew: str, count: int, classes: int, generator: np.random.Genera
             return np.full((count, classes), 1 / classes)
         case "sharp":
             return generator.dirichlet([0.5] * classes, count)
-        case "extreme":
-            return generator.dirichlet([0.1] * classes, count)
-        case "skewed-rest":
-            return np.vstack([np.full(classes, 1 / classes), generator.dirichlet([0.3] * classes, count - 1)])
-        case "one-class" | "mostly-one-class":  # at more than half of the sites, which so decide the median
-            main, rest = np.eye(classes)[: count // 2 + 1], 0 if skew == "one-class" else 0.03
-            narrow = np.where(main, 1 - rest, rest / (classes - 1))
-            return np.vstack([np.full((count - len(main), classes), 1 / classes), narrow])
-        case "new-classes":
-            known = (np.arange(classes) < classes - 2) / (classes - 2)
-            return np.vstack([*[known] * (count - 1), np.full(classes, 1 / classes)])
         case "pairs":  # the honest sites split into two clusters, and then a sign flipper can pass screening
             first = np.repeat([0.96, 0.04], classes // 2) * 2 / classes
             return np.array([first, first, first[::-1], first[::-1], np.full(classes, 1 / classes)])

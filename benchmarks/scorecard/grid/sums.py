@@ -1,7 +1,7 @@
 """Measure what a faulty site costs a task on sums, and whether the bound on private sums spares honest sites.
 
 \b
-    python -m benchmarks.scorecard.grid.sums FOLDER --part faults --output benchmarks/stored/faults_sums.csv
+    python -m benchmarks.scorecard.grid.sums FOLDER --part faults --output faults_sums.csv
     python -m benchmarks.scorecard.grid.sums FOLDER --part honest --kind gam --seed 50 --output trial.csv
 
 \b

@@ -66,7 +66,8 @@ def skewed_table(runs: pd.DataFrame) -> str:
 @click.command(help=__doc__, context_settings={"max_content_width": 120})
 @click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path))
 @click.option("--splits", type=click.IntRange(2), default=5, show_default=True, help="Splits of each table.")
-def main(folder: Path, splits: int) -> None:
+@click.option("--output", type=click.Path(dir_okay=False, path_type=Path), help="A JSON file for each task's figures.")
+def main(folder: Path, splits: int, output: Path | None) -> None:
     rows = []
     if missing := [case.file for case in SKEWED.values() if not (folder / case.file).exists()]:
         raise click.UsageError(f"{folder} lacks {', '.join(missing)}: see the datasets in benchmarks/README.md")
@@ -76,6 +77,8 @@ def main(folder: Path, splits: int) -> None:
             with TemporaryDirectory() as scratch:
                 table = encoded_table(case, partition(case, data, seed), Path(scratch))
             rows += [{"case": name, "model": kind} | measure(table, kind, seed) for kind in MODELS]
+    if output:
+        pd.DataFrame(rows).to_json(output, orient="records", indent=1)
     click.echo(skewed_table(pd.DataFrame(rows)))
 
 

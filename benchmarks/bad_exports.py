@@ -136,10 +136,13 @@ def analysis_counts(frames: Sequence[pd.DataFrame]) -> Counter[str]:
 @click.command()
 @click.argument("part", type=click.Choice(["imports", "analyses"]))
 @click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path))
-def main(part: str, folder: Path) -> None:
+@click.option("--output", type=click.Path(dir_okay=False, path_type=Path), help="A JSON file for the counts.")
+def main(part: str, folder: Path, output: Path | None) -> None:
     """Print the counts of one part, for each table in FOLDER."""
     count = import_counts if part == "imports" else analysis_counts
     table = pd.DataFrame({name: count(site_frames(folder / f"{name}.csv")) for name in TABLES}).fillna(0).astype(int)
+    if output:
+        table.to_json(output, indent=1)
     click.echo(table.assign(all=table.sum(axis=1)).sort_index().to_string())
 
 

@@ -198,10 +198,16 @@ def main() -> None:
     parser.add_argument("--requests", nargs="+", default=REQUESTS, help="paths and methods that each client asks for")
     parser.add_argument("--seconds", type=float, default=10.0, help="length of a period with clients")
     parser.add_argument("--repeats", type=int, default=3, help="number of periods with clients")
+    parser.add_argument("--output", type=Path, help="a JSON file for this installation's blocks per second")
     options = parser.parse_args()
     for program in filter(None, [options.against, Path(sys.executable).with_name("bflnode")]):
         with TemporaryDirectory() as folder:
-            print(report(program, measure(program, Path(folder) / "net", options)), flush=True)
+            figures = measure(program, Path(folder) / "net", options)
+        print(report(program, figures), flush=True)
+    if options.output:
+        options.output.write_text(
+            json.dumps({"readers": options.clients, "idle": figures.idle, "loaded": figures.loaded})
+        )
 
 
 if __name__ == "__main__":

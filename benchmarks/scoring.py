@@ -9,6 +9,7 @@ thread and compiled bytecode. Two installations take turns: this checkout with t
 """
 
 import argparse
+import json
 import os
 import subprocess
 import sys
@@ -72,6 +73,7 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=200_000)
     parser.add_argument("--suffix", choices=(".csv", ".json"), default=".csv")
     parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--output", type=Path, help="a JSON file for each run's CPU seconds and peak MiB")
     options = parser.parse_args()
     with TemporaryDirectory() as temporary:
         folder = Path(temporary)
@@ -80,11 +82,15 @@ def main() -> None:
         predict = ["-m", "bflnode.node.cli", "model", "predict", "table.csv", "--model", "model.safetensors", "--force"]
         jobs = {
             "one row": {name: ["-c", ONE_ROW] for name in installations},
-            f"{options.rows} rows": {name: [*predict, "-o", name + options.suffix] for name in installations},
+            f"{options.rows:,} rows": {name: [*predict, "-o", name + options.suffix] for name in installations},
         }
+        runs = {}
         for job, commands in jobs.items():
             turns = range(options.runs)
-            report(job, [{key: usage(one, commands[key], folder) for key, one in installations.items()} for _ in turns])
+            runs[job] = [{key: usage(one, commands[key], folder) for key, one in installations.items()} for _ in turns]
+            report(job, runs[job])
+    if options.output:
+        options.output.write_text(json.dumps({f"`{options.model}`, {job}": own for job, own in runs.items()}, indent=1))
 
 
 if __name__ == "__main__":

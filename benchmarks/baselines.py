@@ -4,16 +4,19 @@
 
 FOLDER has lossless images in train/CLASS/ and test/CLASS/. Install Debian's dataset-fashion-mnist, and fetch the
 encoders `resnet18` and `minilm`; `--parts` needs only its own data. The command resumes, and repeats only the run that
-was interrupted. Use a new OUTPUT after a change to training. To publish, copy OUTPUT/*.csv to benchmarks/stored, and
-run `python -m benchmarks.evidence_pages`.
+was interrupted. Use a new OUTPUT after a change to training.
 
 Methods   The default is a task on a ledger, once at a tuned and once at its preset learning rate. The rivals are
           FedAvg, FedRoD, IFCA and PAA. PAA and IFCA have five clusters.
 Training  Ten rounds. Each site takes the steps and image shifts that a default task gives it. Local-only is a node's
           baseline, and so has a longer first round. Pooled training takes the sum of the sites' steps, rounded up to
           whole epochs, and shifts images if any site does. Label smoothing belongs to the default and local-only.
+Steps     Every run counts its optimiser steps, and the comparison fails if a rival took fewer than the default. No
+          method is fine-tuned after the last round: a rival's personalised model is the one that the site trained in
+          it. The default may also refit its classifier head in 15 full-batch steps, so `no-refit` repeats the tuned
+          default without them.
 Rates     For each case and method, the served model's accuracy with seed 0 chooses the learning rate. The grid grows
-          until the best rate has a neighbour on each side. Seeds 1 to 3 draw other partitions of the same dataset.
+          until the best rate has a neighbour on each side. Seeds 1 to 5 draw other partitions of the same dataset.
 Served    In every federated method, a site chooses as a node does between its personalised model, the result with its
           class rates, and its local-only model. The default's local-only model has the task's rate, as on a node; the
           others get the tuned one. The choice sees one test sample per four training samples, at most half of the test
@@ -27,6 +30,7 @@ import csv
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from hashlib import sha256
@@ -35,13 +39,22 @@ from math import ceil
 from pathlib import Path
 from statistics import fmean
 from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 from numpy.typing import NDArray
 
 from benchmarks import encoders, served_model
 from benchmarks.default_method import DEFAULT, halved, with_permuted_labels
-from benchmarks.result_tables import TUNING_SEED, baseline_rates, baselines
+from benchmarks.result_tables import (
+    NO_REFIT,
+    RIVALS,
+    TUNING_SEED,
+    baseline_cases,
+    baseline_rates,
+    baseline_steps,
+    baselines,
+)
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.partition import HeldOut, Spread, dirichlet, iid, subset
 from bflnode.fl.data.samples import Shard, concatenated
@@ -50,7 +63,8 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.inference import logits
 from bflnode.fl.simulation.client_round import read_tensors
 from bflnode.fl.simulation.population import Population, PopulationOptions, Shift, load_data, load_embeddings
-from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train import fitting, personal
+from bflnode.fl.train.fitting import Fit, Losses, TrainingConfig
 from bflnode.fl.train.local import measure
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.experiments.file import Experiment, MethodEntry
@@ -58,7 +72,7 @@ from bflnode.node.experiments.round import RoundRecord
 from bflnode.node.experiments.run_task import entry_options
 from bflnode.node.tasks.task_file import DEFAULTS
 
-SEEDS = (1, 2, 3)
+SEEDS = (1, 2, 3, 4, 5)
 RATES = (0.00001, 0.00003, 0.0001, 0.0003, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0)
 TEST_SAMPLES = 4_000
 MIN_TEST_SAMPLES = 10
@@ -72,13 +86,16 @@ METHODS: Mapping[str, Mapping[str, Any]] = {
     },
 }
 
-ASSUMES_EQUAL_RATES = ("default", "fedrod")
+ASSUMES_EQUAL_RATES = ("default", NO_REFIT, "fedrod")
 """The methods that train with logit adjustment. The results of the others learn the pooled class rates."""
 
 
 @dataclass(frozen=True)
 class Case:
-    """A partition of a dataset. Shifted sites form four groups, each with its own rotation or order of the labels."""
+    """A partition of a dataset. Shifted sites form four groups, each with its own rotation or order of the labels.
+
+    `epochs` replaces a default task's epochs and minimum of steps.
+    """
 
     name: str
     alpha: float
@@ -86,6 +103,7 @@ class Case:
     sites: int = 10
     shift: str = "none"
     permutes_labels: bool = False
+    epochs: int = 0
 
     def shards(self, whole: Shard, seed: int) -> list[Shard]:
         test = subset(whole.test, min(len(whole.test), TEST_SAMPLES), seed)
@@ -102,6 +120,7 @@ class Case:
 SMALL_SITES = Case("small sites", 1.0, samples=500)
 CASES = (
     Case("IID", 0.0),
+    Case("IID, 100 steps", 0.0, epochs=25),  # the minimum that a task gets under the rivals' strategies
     SMALL_SITES,
     Case("label skew", 0.1),
     Case("feature shift", 0.5, shift="rotation"),
@@ -189,11 +208,34 @@ class EqualStepsRun(served_model.RecordingRun):
         return replace(config, epochs=epochs, shifts_images=any(own.shifts_images for own in configs))
 
 
+@contextmanager
+def counted_steps() -> Iterator[list[int]]:
+    """The optimiser steps of each enclosed training. One that changes no weight and is then replaced counts once."""
+    steps: list[int] = []
+    fit_all = fitting.fit_all
+
+    def counting(fits: Sequence[Fit]) -> list[Losses]:
+        with patch.object(fitting, "fit_all", fit_all):
+            losses = fit_all(fits)
+        for fit, epoch_losses in zip(fits, losses, strict=True):
+            steps.append(len(epoch_losses) * ceil(len(fit.data) / fit.config.batch_size))
+        return losses
+
+    with patch.object(fitting, "fit_all", counting):
+        yield steps
+
+
 def train_and_predict(shards: Sequence[Shard], method: str, seed: int, settings: Mapping[str, Any]) -> dict[str, Any]:
-    """The result's accuracy, and the test logits of the personalised models and the result, site after site."""
+    """The result's accuracy, the mean steps per site, and the test logits of the personalised models and the result.
+
+    The logits follow each other site by site.
+    """
     # A run measures its models in every round, which would take as long as training.
     without_tests = [replace(shard, test=shard.train.take(np.arange(1))) for shard in shards]
-    run, models = served_model.train(without_tests, seed, EqualStepsRun, **settings, **METHODS[method])
+    refit = patch.object(personal, "REFIT_STEPS", 0) if method == NO_REFIT else nullcontext()
+    entry = METHODS["default" if method == NO_REFIT else method]
+    with counted_steps() as steps, refit:
+        run, models = served_model.train(without_tests, seed, EqualStepsRun, **settings, **entry)
     assumed = ClassRates.of_counts(np.sum([shard.train.histogram() for shard in shards], axis=0))
     if method in ASSUMES_EQUAL_RATES:
         assumed = ClassRates.equal(shards[0].classes)
@@ -208,6 +250,7 @@ def train_and_predict(shards: Sequence[Shard], method: str, seed: int, settings:
     all_tests = concatenated([shard.test for shard in shards])
     return {
         "accuracy": 100 * fmean(measure(result, all_tests).accuracy for result in dict.fromkeys(run.results)),
+        "steps": sum(steps) / len(shards),
         "personalised": np.concatenate(personalised),
         "result": np.concatenate(adjusted),
     }
@@ -229,6 +272,7 @@ class Comparison:
 
     def __init__(self, folder: Path, part: Part, case: Case, whole: Shard) -> None:
         self._folder, self._part, self._title = folder, part, f"{part.title}, {case.name}"
+        self._epochs = case.epochs
         self._shards = {seed: case.shards(whole, seed) for seed in (TUNING_SEED, *SEEDS)}
         self._searches: dict[str, dict[float, float]] = {}
 
@@ -241,6 +285,7 @@ class Comparison:
             best = self._best_rate(method)
             yield from (self._row(method, rate, TUNING_SEED) for rate in sorted(self._searches[method]))
             yield from (self._row(method, best, seed) for seed in SEEDS)
+        yield from (self._row(NO_REFIT, self._best_rate("default"), seed) for seed in SEEDS)
 
     def _best_rate(self, method: str) -> float:
         if method not in self._searches:
@@ -255,7 +300,8 @@ class Comparison:
         if method in ("local", "centralised"):
             candidates = [own["personalised"]] * len(served_model.MODELS)
         else:
-            alone = self._predictions("local", rate if method == "default" else self._best_rate("local"), seed)
+            local_rate = rate if method in ("default", NO_REFIT) else self._best_rate("local")
+            alone = self._predictions("local", local_rate, seed)
             candidates = [own["personalised"], own["result"], alone["personalised"]]
         ends = np.cumsum([len(shard.test) for shard in shards])
         by_site = [
@@ -263,12 +309,13 @@ class Comparison:
             for outputs, shard in zip(np.split(np.array(candidates), ends[:-1], axis=1), shards, strict=True)
         ]
         personalised, *_, served = np.mean(by_site, axis=0)
-        scores = {"personalised": personalised, "served": served, "result": own["accuracy"]}
+        scores = {"personalised": personalised, "served": served, "result": own["accuracy"], "steps": own["steps"]}
         run = {"case": self._title, "method": method, "seed": seed, "rate": rate, "version": version("bflnode")}
         return run | {name: round(float(score), 3) for name, score in scores.items()}
 
     def _predictions(self, method: str, rate: float, seed: int) -> dict[str, NDArray[Any]]:
         shards, settings = self._shards[seed], {**self._part.settings, "training": {"learning_rate": rate}}
+        settings["training"] |= {"epochs": self._epochs} if self._epochs else {}
         file = self._folder / f"{method}-rate{rate:g}-seed{seed}-{fingerprint(shards, settings)}.npz"
         if not file.exists():
             started, unfinished = time.process_time(), file.with_suffix(".partial.npz")
@@ -289,9 +336,18 @@ def fingerprint(shards: Sequence[Shard], settings: Mapping[str, Any]) -> str:
     return digest.hexdigest()[:12]
 
 
+def require_equal_steps(rows: Sequence[Mapping[str, Any]]) -> None:
+    """The default itself can take fewer steps than its rivals, if the ledger expels a site."""
+    default = {(row["case"], row["seed"]): row["steps"] for row in rows if row["method"] == "default"}
+    for row in rows:
+        if row["method"] in RIVALS and row["steps"] < (steps := default[row["case"], row["seed"]]):
+            sys.exit(f"{row['case']}: {row['method']} took {row['steps']:g} steps per site, and the default {steps:g}")
+
+
 def run_part(output: Path, name: str, whole: Shard) -> None:
-    part = PARTS[name]
-    rows = [row for case in part.cases for row in Comparison(output / name / case.name, part, case, whole).rows()]
+    part, runs = PARTS[name], output / "runs" / name
+    rows = [row for case in part.cases for row in Comparison(runs / case.name, part, case, whole).rows()]
+    require_equal_steps(rows)
     with (output / f"baselines-{name}.csv").open("w", newline="", encoding="utf-8") as file:
         writer = csv.DictWriter(file, list(rows[0]), lineterminator="\n")
         writer.writeheader()
@@ -311,7 +367,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
             parser.error(f"the part {name} needs --{PARTS[name].option}: give that, or select others with --parts")
     for name, source in sources.items():
         run_part(options.output, name, PARTS[name].read(source))
-    print(baselines(*sources, folder=options.output), baseline_rates(*sources, folder=options.output), sep="\n\n")
+    cases = baseline_cases(options.output / f"baselines-{name}.csv" for name in sources)
+    print(baselines(cases), baseline_rates(cases), baseline_steps(cases), sep="\n\n")
 
 
 if __name__ == "__main__":

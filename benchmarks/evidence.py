@@ -1,4 +1,4 @@
-"""Regenerate the manual's evidence on one commit. It takes about seven CPU hours, and the same command resumes.
+"""Regenerate the manual's evidence on one commit. It takes about twelve CPU hours, and the same command resumes.
 
 \b
     python -m benchmarks.evidence DATA OUTPUT --list
@@ -24,9 +24,13 @@ from pathlib import Path
 import click
 
 import bflnode
-from benchmarks import economy_runs, gam, privacy, tabular_data
+from benchmarks import amounts, bad_exports, baselines, economy_runs, gam, privacy, tabular_data
 from benchmarks.evidence_runner import DONE, FOLDER, Requirement, Runner, Step, read_record, state
 from benchmarks.scorecard.cases import BOTH_SIZES, SPLITS, Case
+from benchmarks.scorecard.clip.studies import CONSORTIA
+from benchmarks.scorecard.grid import sum_cells, sums
+from benchmarks.scorecard.grid.sites import source_of
+from benchmarks.scorecard.grid.sum_sites import source_path
 from benchmarks.scorecard.grouped_cases import GROUPED_CASES
 from bflnode.fl.encoders import installed_encoders
 from bflnode.fl.loaders.datasets import FASHION_MNIST_FOLDER
@@ -52,7 +56,8 @@ EMULATOR = Requirement(
 )
 
 HEART = tuple(f"heart/processed.{name}.data" for name in privacy.HOSPITALS)
-CIFAR = "cifar10"
+BANKING = ("banking77/banking77-train.csv", "banking77/banking77-test.csv")
+CIFAR, ADULT, PFLLIB = "cifar10", "tables/adult.csv.gz", "PFLlib"
 RESULT = f"{FOLDER}/result.json"
 
 
@@ -83,6 +88,9 @@ def accuracy_steps() -> Iterator[Step]:
         line = command(f"tabular_defaults {FOLDER} --table {name} --output {RESULT}")
         data = HEART if source.files.startswith("heart/") else (source.files,)
         yield Step(f"tables/{name}", "Does it beat training alone on private tables?", line, minutes.get(name, 1), data)
+    line = command(f"amounts {FOLDER} --output {RESULT}")
+    yield Step("amounts", "Do private models keep a skewed mean?", line, 1, files_of(amounts.SKEWED.values()))
+    yield Step("sampled", "What do missed rounds cost?", command(f"sampled_clients --output {RESULT}"), 1)
     for name, case in GROUPED_CASES.items():
         line = command(f"scorecard.groups {FOLDER} --confirm --case {name} --label evidence")
         yield Step(f"groups/{name}", "Do differing sites gain?", line, 4,
@@ -131,6 +139,40 @@ def protection_steps() -> Iterator[Step]:
         yield Step(f"privacy/audit-{name}", question, line, 5, stdout="result.json")
 
 
+def fault_steps() -> Iterator[Step]:
+    step = partial(Step, question="What do faulty sites cost?", resumes=True)
+    for name, part, minutes in (
+        ("faults/sums", "faults", 8),
+        ("faults/negated", "negated", 2),
+        ("faults/honest", "honest", 8),
+        ("faults/naming", "naming", 4),
+    ):
+        chosen = sums.PARTS[part]
+        tables = {data for kind in chosen.kinds for data in chosen.data or sum_cells.DATA[kind]}
+        line = command(f"scorecard.grid.sums {FOLDER} --part {part} --output {FOLDER}/runs.csv")
+        files = tuple(sorted(str(source_path(Path(), data)) for data in tables))
+        yield step(name, command=line, cpu_minutes=minutes, data=files)
+    cases = [case for consortium in CONSORTIA.values() if (case := source_of(consortium.layout)).file]
+    line = command(f"scorecard.clip {FOLDER} --runs {FOLDER}/runs.csv")
+    yield step("faults/updates", command=line, cpu_minutes=8, data=files_of(cases), requirements=encoders_of(cases))
+    files = tuple(f"exports/{name}.csv" for name in bad_exports.TABLES)
+    for part, minutes in {"imports": 1, "analyses": 2}.items():
+        line = command(f"bad_exports {part} {FOLDER}/exports --output {RESULT}")
+        yield Step(f"exports/{part}", "Is a wrong export noticed?", line, minutes, files)
+
+
+def rival_steps() -> Iterator[Step]:
+    inputs = {"": (), "cifar10": (CIFAR,), "banking77": BANKING}
+    requirements = {"fashion": FASHION, **ENCODERS}
+    minutes = {"digits": 2, "fashion": 15, "cifar10": 22, "cifar10-cnn": 20, "resnet18": 8, "minilm": 8}
+    for name, part in baselines.PARTS.items():
+        files = inputs[part.option]
+        line = command(f"baselines {FOLDER} --parts {name}")
+        line += (f"--{part.option}", *(f"{FOLDER}/{file}" for file in files)) if files else ()
+        yield Step(f"rivals/{name}", "Does the default method beat tuned rivals at equal steps?", line, minutes[name],
+                   files, (requirements[name],) if name in requirements else (), resumes=True)  # fmt: skip
+
+
 def paper_steps() -> Iterator[Step]:
     step = partial(Step, question="Do the papers' claims hold?", resumes=True)
     for name, minutes in {"label-skew": 17, "wang-figure-2-cnn": 9}.items():
@@ -148,6 +190,15 @@ def speed_steps() -> Iterator[Step]:
         yield step(f"network/{seed}", command=line, cpu_minutes=4, stdout="result.json")
     yield step("storage", command=command("storage"), cpu_minutes=2, stdout="result.json")
     yield step("block-sync", command=command("block_sync --json"), cpu_minutes=2, stdout="result.json")
+    yield step("query-load", command=command(f"query_load --unpaced --output {RESULT}"), cpu_minutes=3)
+    line = command(f"simulator_cost --adult {FOLDER}/{ADULT} --pfllib {FOLDER}/{PFLLIB} --output {RESULT}")
+    yield step("simulator", command=line, cpu_minutes=6, data=(ADULT, PFLLIB), requirements=(FASHION,))
+    for name, options, minutes in (
+        ("gam", "--model gam", 1),
+        ("gam-large", "--model gam --rows 1000000", 3),
+        ("trees", "--model trees", 2),
+    ):
+        yield step(f"scoring/{name}", command=command(f"scoring {options} --output {RESULT}"), cpu_minutes=minutes)
     step = partial(step, needs_namespace=True)
     for name, minutes in {"small-loopback": 3, "small": 3, "resnet-loopback": 6, "resnet": 6}.items():
         line = command(f"wide_area {name} --repeats 3 --results {FOLDER}/results.jsonl")
@@ -162,7 +213,15 @@ def speed_steps() -> Iterator[Step]:
         yield step(f"nvflare/{name}", command=line, cpu_minutes=minutes, requirements=(NVFLARE, *needs))
 
 
-STEPS = (*accuracy_steps(), *gam_steps(), *protection_steps(), *paper_steps(), *speed_steps())
+STEPS = (
+    *accuracy_steps(),
+    *gam_steps(),
+    *protection_steps(),
+    *fault_steps(),
+    *rival_steps(),
+    *paper_steps(),
+    *speed_steps(),
+)
 
 
 def selected_steps(patterns: Sequence[str]) -> list[Step]:

@@ -12,6 +12,7 @@ command names the missing ones. Afterwards, check the prose around each changed 
 
 import json
 import shutil
+import textwrap
 import tomllib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -21,16 +22,28 @@ from pathlib import Path
 import click
 import pandas as pd
 
-from benchmarks import economy, evidence_tables, fault_tables, gam, result_plots
+from benchmarks import amounts, economy, evidence_tables, fault_tables, gam, result_plots, sampled_clients
 from benchmarks.evidence import ROOT, STEPS, selected_steps
 from benchmarks.evidence_runner import DONE, RECORD, Record, Step, git, read_record, state
 from benchmarks.evidence_tables import Folders
-from benchmarks.result_tables import EVIDENCE, TABLES, beside_paper, rivals, table, written
+from benchmarks.result_tables import EVIDENCE, TABLES, beside_paper, table, written
 from benchmarks.scorecard import group_report, large_report, report
 from benchmarks.scorecard.cases import CASES, LARGE_CASES
 from benchmarks.scorecard.grid import report as grid
 
-PAGES = [ROOT / "docs" / name for name in ("results.md", "explanation/performance.md", "internals/papers.md")]
+PAGES = [
+    ROOT / name
+    for name in (
+        "docs/results.md",
+        "docs/explanation/performance.md",
+        "docs/internals/papers.md",
+        "benchmarks/faults.md",
+    )
+]
+
+EARLIER = "earlier"
+"""The folder beside the stored evidence with runs that are older than their steps. A step's folder in it stands in for
+the step, and a group's folder is deleted once all of its steps are stored."""
 
 RESULTS = {
     "scorecard": "scorecard.csv",
@@ -38,6 +51,8 @@ RESULTS = {
     "gam": "gam.csv",
     "grid": "grid.csv",
     "pay": "pay-by-size.csv",
+    "faults": "runs.csv",
+    "rivals": "baselines-*.csv",
     "papers": "stored/*.csv",
     "wide-area": "results.jsonl",
 }
@@ -84,11 +99,18 @@ def store(output: Path, target: Path, *, replaces: bool = False) -> list[str]:
         shutil.copyfile(path, copy)
     target.mkdir(parents=True, exist_ok=True)
     (target / RECORD).write_text(json.dumps(record, indent=1, sort_keys=True) + "\n")
+    for group in list(target.with_name(EARLIER).glob("*")):
+        if all(state(record, step) == DONE for step in selected_steps([group.name])):
+            shutil.rmtree(group)
     return names
 
 
 def from_rows(group: str, text: Callable[[pd.DataFrame], str]) -> Callable[[Folders], str]:
     return lambda folders: text(read_rows(group, folders))
+
+
+def from_records(text: Callable[[pd.DataFrame], str]) -> Callable[[Folders], str]:
+    return lambda folders: text(pd.DataFrame(evidence_tables.result(folders[0])))
 
 
 def read_rows(group: str, folders: Folders) -> pd.DataFrame:
@@ -139,12 +161,19 @@ BLOCKS = {
     "gam-risk": Block(["gam/large", "gam/risk"], of_gam(gam.risk_table)),
     "gam-nodes": Block(["gam/nodes-*"], of_gam(gam.agreement_table)),
     "trials": Block(["gam/nodes-*", "gam/scale-*"], of_gam(gam.trial_table)),
+    "amounts": Block(["amounts"], from_records(amounts.skewed_table)),
+    "sampled": Block(["sampled"], from_records(sampled_clients.received_table)),
     "groups": Block([f"groups/{name}" for name in group_report.GROUPED], of_groups(group_report.grouped_table)),
     "false-splits": Block(["groups/skew-*"], of_groups(group_report.ungrouped_table)),
     "false-alarms": Block(["groups"], of_groups(group_report.alarm_table)),
     "grid-failures": Block(["grid"], of_grid(grid.failure_table)),
     "grid-joint": Block(["grid"], of_grid(grid.joint_table)),
     "grid-faults": Block(["grid"], of_grid(grid.fault_table)),
+    "faults": Block(["faults/sums", "faults/updates"], fault_tables.faults),
+    "advice": Block(["faults/updates"], fault_tables.advice),
+    "sum-bound": Block(["faults/sums", "faults/negated", "faults/honest"], fault_tables.bound),
+    "naming": Block(["faults/naming"], fault_tables.naming),
+    "exports": Block(["exports"], fault_tables.exports),
     "pay-shares": Block(["pay"], partial(evidence_tables.pay, economy.share_cells, "measure")),
     "pay-cheats": Block(["pay"], partial(evidence_tables.pay, economy.cheat_cells, "multiple of the honest share")),
     "attack": Block(["privacy/attack"], evidence_tables.attack),
@@ -152,6 +181,7 @@ BLOCKS = {
     "demo": Block(["demo"], evidence_tables.demo),
     "demo-sizes": Block(["demo-sizes"], evidence_tables.demo_sizes),
     "paa-sizes": Block(["paa-sizes"], evidence_tables.paa_sizes),
+    "rivals": Block(["rivals"], evidence_tables.rivals),
     "label-skew": Block(["papers/label-skew"], evidence_tables.label_skew),
     "rewards": Block(
         ["papers/bfln-figure-2"],
@@ -169,22 +199,21 @@ BLOCKS = {
     "nvflare": Block(["nvflare"], evidence_tables.nvflare),
     "network": Block(["network"], evidence_tables.network),
     "block-sync": Block(["block-sync"], evidence_tables.block_sync),
+    "query-load": Block(["query-load"], evidence_tables.query_load),
+    "simulator": Block(["simulator"], evidence_tables.simulator),
+    "scoring": Block(["scoring"], evidence_tables.scoring),
     "footprint": Block(["network", "storage"], evidence_tables.footprint),
 }
 
-DATED = {
-    "rivals": rivals,
-    "paper": beside_paper,
-    "faults": fault_tables.faults,
-    "sum-bound": fault_tables.bound,
-}
-"""The tables of the dated studies, whose runs are directly in benchmarks/stored."""
+DATED = {"paper": beside_paper}
+"""The tables of runs that are too long to be steps. Those runs are directly in benchmarks/stored."""
 
 VERSIONS = "versions"
 """The block that says which code and machine measured each step."""
 
-STUDY_RUNS = {"scorecard.grid.sums": ("faults_sums*.csv", "naming.csv"), "scorecard.clip": ("clip.csv",)}
-"""The stored files of the dated studies that record a commit in each row."""
+VERSIONS_LEGEND = """\
+The table names the [benchmarks](../benchmarks/README.md#all-benchmarks) behind the manual's
+figures. A figure of any other benchmark has its version beside it."""
 
 
 def missing_steps(record: Record, block: Block) -> list[str]:
@@ -198,7 +227,19 @@ def origin(record: Record, step: Step) -> tuple[str, ...]:
     return run["version"], run["commit"][:8], f"{machine['cores']} cores of {machine['processor']}".replace("(R)", "")
 
 
-def versions(record: Record) -> str:
+def versions(stored: Path) -> str:
+    """One sentence if all steps have measured the same commit, and otherwise a table."""
+    record = read_record(stored)
+    if all(state(record, step) == DONE for step in STEPS):
+        origins = [origin(record, step) for step in STEPS]
+        if len(commits := {(version, commit) for version, commit, _ in origins}) == 1:
+            ((version, commit),) = commits
+            machines = " or ".join(dict.fromkeys(machine for *_, machine in origins))
+            return textwrap.fill(f"The command measured version {version} at commit {commit}, on {machines}.", 100)
+    return f"{VERSIONS_LEGEND}\n\n{origin_table(record, stored.with_name(EARLIER))}"
+
+
+def origin_table(record: Record, earlier: Path) -> str:
     """A row per origin. A group of steps stands in the row of most of its steps, and its other steps by their names."""
     groups: dict[str, dict[tuple[str, ...], list[str]]] = {}
     for step in STEPS:
@@ -211,25 +252,26 @@ def versions(record: Record) -> str:
         for other, names in others:
             rows.setdefault(other, []).extend(f"`{name}`" for name in names)
     lines = [[", ".join(names), *key] for key, names in sorted(rows.items())]
-    for study, patterns in STUDY_RUNS.items():
-        files = [path for pattern in patterns for path in sorted(TABLES.glob(pattern))]
+    pending = [earlier / step.name / RESULTS["faults"] for step in STEPS if state(record, step) != DONE]
+    if files := list(filter(Path.exists, pending)):
         commits = pd.concat(pd.read_csv(path, usecols=["commit"], dtype=str) for path in files)["commit"].unique()
-        lines.append([f"`{study}`", "-", ", ".join(commits), "-"])
+        lines.append(["`faults`", "-", ", ".join(commits), "-"])
     return table(["benchmarks", "version", "commit", "machine"], lines)
 
 
 def content(stored: Path, name: str, *arguments: str) -> str | None:
-    """The text of a page's block, or None if a step of it is not stored."""
+    """The text of a page's block, or None if a step of it has no results."""
     if name in DATED:
         return DATED[name](*arguments)
     if name == VERSIONS:
-        return versions(read_record(stored))
+        return versions(stored)
     if name not in BLOCKS or arguments:
         raise click.ClickException(f"a page has the unknown block {name}: use {', '.join([*BLOCKS, *DATED, VERSIONS])}")
     record, block = read_record(stored), BLOCKS[name]
-    if missing_steps(record, block):
-        return None
-    return block.text([stored / step.name for step in block.steps])
+    folders = [
+        (stored if state(record, step) == DONE else stored.with_name(EARLIER)) / step.name for step in block.steps
+    ]
+    return block.text(folders) if all(map(Path.exists, folders)) else None
 
 
 def write(stored: Path) -> None:
@@ -241,10 +283,10 @@ def write(stored: Path) -> None:
     result_plots.draw_beside_paper(TABLES / "bfln-full-data.png")
     record, waiting = read_record(stored), {}
     for name, block in BLOCKS.items():
-        if missing := missing_steps(record, block):
-            waiting.setdefault(", ".join(missing), []).append(name)
-        else:
+        if not (missing := missing_steps(record, block)):
             block.draw([stored / step.name for step in block.steps])
+        elif content(stored, name) is None:
+            waiting.setdefault(", ".join(missing), []).append(name)
     for missing, names in waiting.items():
         click.echo(f"Not written: {', '.join(names)}\n  missing steps: {missing}")
 

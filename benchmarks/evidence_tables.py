@@ -29,6 +29,13 @@ WIDE_AREA = {
 }
 NVFLARE = {"cnn": "small CNN, loopback", "resnet": "ResNet-18, loopback", "resnet-wide-area": "ResNet-18, wide area"}
 AUDITS = {"audit-rows": "a row", "audit-persons": "a person with five rows"}
+WORKLOADS = {"table": "MLP, 100 clients", "table-250": "MLP, 250 clients", "cnn": "CNN, 20 clients"}
+SIMULATORS = {
+    "plain": "plain PyTorch loop",
+    "PFLlib": "PFLlib",
+    "paa": "`paa`",
+    "prior-rows": "the default method",
+}
 
 TABULAR_LEGEND = """\
 The gains are those of the global and of the personalised models. With *shared noise*, each site
@@ -119,6 +126,21 @@ def audit(folders: Folders) -> str:
     return table(["privacy unit", "guaranteed μ", "measured lower bound"], lines)
 
 
+def rivals(folders: Folders) -> str:
+    """A headline that follows the figures, the accuracies, and the steps that each method took."""
+    cases = result_tables.baseline_cases(path for folder in folders for path in folder.glob("baselines-*.csv"))
+    ranges = []
+    for rival in ("fedavg", ""):
+        leads = [fmean(case.leads("served", rival)) for case in cases]
+        ranges.append(f"{min(leads):+z.1f} to {max(leads):+z.1f} points")
+    headline = (
+        f"**The default's served models differ from FedAvg's by {ranges[0]}, and from the best\n"
+        f"alternative's by {ranges[1]}.** ± is the standard error over {len(cases[0].leads('served'))} seeds."
+    )
+    tables = result_tables.served_rivals, result_tables.global_rivals, result_tables.baseline_steps
+    return "\n\n".join([headline, *(text(cases) for text in tables)])
+
+
 def label_skew(folders: Folders) -> str:
     """Each method's accuracies after the last round, and the lead of `FIRST_METHOD`, paired by seed."""
     runs = {method: seeds for (method, _), seeds in read_runs(folders[0].name, folders[0] / "stored").items()}
@@ -196,6 +218,38 @@ def block_sync(folders: Folders) -> str:
     shapes = {"wall_s": ".1f", "cpu_ms": ".2f", "peer_cpu_ms": ".2f", "peak_mib": ".0f"}
     line = [f"{runs['blocks'][0]:,}", *(median_range(runs[name], shape) for name, shape in shapes.items())]
     return table(["blocks", "time, s", "CPU per block, ms", "peer's CPU per block, ms", "peak memory, MiB"], [line])
+
+
+def query_load(folders: Folders) -> str:
+    found = result(folders[0])
+    idle, loaded = np.array(found["idle"]), np.array(found["loaded"])
+    line = [str(found["readers"]), *(median_range(one, ".2f") for one in (idle, loaded, loaded / idle))]
+    return table(["readers", "blocks/s without them", "blocks/s with them", "ratio"], [line])
+
+
+def simulator(folders: Folders) -> str:
+    """FedAvg's CPU time per round, and the other sides' ratios to it in the same turn."""
+    turns = pd.DataFrame(result(folders[0]))
+    workloads = [turns[turns["workload"] == name] for name in WORKLOADS]
+    lines = [["`fedavg`, s", *(median_range(own["fedavg"], ".2f") for own in workloads)]]
+    for side, title in SIMULATORS.items():
+        ratios = ((own[side] / own["fedavg"]).dropna() for own in workloads)
+        lines.append([f"{title}, ratio", *(median_range(one, ".2f") if len(one) else "-" for one in ratios)])
+    return table(["CPU time per round", *WORKLOADS.values()], lines)
+
+
+def scoring(folders: Folders) -> str:
+    """A job that several steps have measured is taken from the first."""
+    lines = {}
+    for job, runs in (item for folder in folders for item in result(folder).items()):
+        cells = []
+        for installation in ("torch", "small"):
+            cpu_s, peak_mib = zip(*(run[installation] for run in runs), strict=True)
+            # A child's peak memory is at least that of the benchmark, which one row does not exceed.
+            cells += [median_range(cpu_s, ".2f"), "-" if job.endswith("one row") else f"{max(peak_mib):,.0f}"]
+        lines.setdefault(job, [job, *cells])
+    titles = ["job", "with torch: CPU, s", "peak memory, MiB", "small installation: CPU, s", "peak memory, MiB"]
+    return table(titles, list(lines.values()))
 
 
 def footprint(folders: Folders) -> str:

@@ -1,11 +1,15 @@
-"""Formats the manual's tables on faulty sites, from the stored runs in benchmarks/stored/faults_*.csv."""
+"""Formats the manual's tables on faulty sites and wrong exports, from the folders of their steps."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import pandas as pd
 
-from benchmarks.result_tables import TABLES, table
+from benchmarks.evidence_tables import Folders, result
+from benchmarks.result_tables import table
+from benchmarks.scorecard.clip import report as clip
+from benchmarks.scorecard.clip.studies import STUDIES
+from benchmarks.scorecard.grid.sum_sites import EXPORTS
 
 KINDS_PER_BLOCK = 4
 
@@ -36,12 +40,23 @@ SITES = {"equal": "equal sites", "unequal": "unequal sites", "groups": "two grou
 GROSS_FAULTS = ["x100", "garbage", "huge"]
 PAIRING = ["data", "seed", "rounds"]
 
+EXPORT_COUNTS = {
+    "import, largest site drafts: reversed site found": ("largest drafts: reversed and asked", "largest drafts: sites"),
+    "import, largest site drafts: false alarms": ("largest drafts: honest and asked", "largest drafts: sites"),
+    "import, any site drafts: reversed site found": ("any drafter: reversed and asked", "any drafter: sites"),
+    "import, any site drafts: false alarms": ("any drafter: honest and asked", "any drafter: sites"),
+    "logistic regression: caution with a reversed site": ("reversed: with the note", "reversed: finished"),
+    "logistic regression: caution with a shuffled site": ("shuffled: with the note", "shuffled: finished"),
+    "logistic regression: false alarms": ("honest: with the note", "honest: finished"),
+}
+"""Each line's two counts of `bad_exports`: the findings, and the cases."""
+
 Columns = Mapping[str, pd.DataFrame]
 """The runs of each column of a block, by its title."""
 
 
-def read(name: str, folder: Path) -> pd.DataFrame:
-    return pd.read_csv(folder / f"faults_{name}.csv", dtype={"commit": str})
+def read(folder: Path) -> pd.DataFrame:
+    return pd.read_csv(folder / "runs.csv", dtype={"commit": str})
 
 
 def cell(runs: pd.DataFrame) -> str:
@@ -76,9 +91,17 @@ def _by_kind(runs: pd.DataFrame, titles: Mapping[str, str]) -> dict[str, pd.Data
     return {title: own for kind, title in titles.items() if len(own := runs[runs["kind"] == kind])}
 
 
-def faults(folder: Path = TABLES) -> str:
-    """Faults against all kinds of task. Every stored run is in a cell."""
-    sums, updates = read("sums", folder), read("updates", folder)
+def faults(folders: Folders) -> str:
+    sums, updates = map(read, folders)
+    return fault_grid(sums, clip.fault_rows(clip.select(updates, STUDIES["faults"])))
+
+
+def advice(folders: Folders) -> str:
+    return clip.advice_table(clip.select(read(folders[0]), STUDIES["advice"]))
+
+
+def fault_grid(sums: pd.DataFrame, updates: pd.DataFrame) -> str:
+    """Faults against all kinds of task. Every run is in a cell."""
     if unknown := sorted({*sums["fault"], *updates["fault"]} - set(FAULTS)):
         raise ValueError(f"the stored runs have the fault {unknown[0]}: give it a title in {__name__}.FAULTS")
     masked = sums[sums["kind"].isin([f"{kind}-masked" for kind in BOUNDED])]
@@ -117,9 +140,9 @@ def _tasks(is_counted: pd.Series) -> str:
     return f"{is_counted.sum():,} of {len(is_counted):,}"
 
 
-def bound(folder: Path = TABLES) -> str:
+def bound(folders: Folders) -> str:
     """The checks of the bound on private sums."""
-    sums, negated, honest = (read(name, folder) for name in ("sums", "sums_negated", "sums_honest"))
+    sums, negated, honest = map(read, folders)
     measures: Sequence[tuple[str, pd.DataFrame, Callable[[pd.DataFrame], str]]] = [
         (
             "times 100, garbage or one huge value: vectors left out",
@@ -139,3 +162,30 @@ def bound(folder: Path = TABLES) -> str:
     ]
     lines = [[title, *(text(runs[runs["kind"] == kind]) for kind in BOUNDED)] for title, runs, text in measures]
     return table(["measure", *BOUNDED.values()], lines)
+
+
+def _count_line(title: str, found: pd.Series, cases: pd.Series) -> list[str]:
+    """Both series have a count for each table."""
+    return [title, *(f"{found[name]} of {cases[name]}" for name in EXPORTS), f"{found.sum()} of {cases.sum()}"]
+
+
+def exports(folders: Folders) -> str:
+    """The checks of the import and of a logistic regression, from both parts of `bad_exports`."""
+    counts = pd.concat(pd.DataFrame(result(folder)) for folder in folders)
+    lines = [_count_line(title, *(counts.loc[key] for key in keys)) for title, keys in EXPORT_COUNTS.items()]
+    return table(["check", *(f"`{name}`" for name in EXPORTS), "all"], lines)
+
+
+def naming(folders: Folders) -> str:
+    """How often the comparison of the sites names the reversed site, and how often an honest one."""
+    runs, lines = read(folders[0]), []
+    for (kind, sites), own in runs.groupby(["kind", "sites"]):
+        spoilt, honest = own[own["reversed_rows"] > 0], own[own["reversed_rows"] == 0]
+        for title, tasks, named in (
+            ("reversed site found", spoilt, "reversed"),
+            ("another site named", spoilt, "honest"),
+            ("false alarms without a fault", honest, "honest"),
+        ):
+            hits = (tasks["named"] == named).groupby(tasks["data"])
+            lines.append(_count_line(f"{BOUNDED[kind]}, {sites} sites: {title}", hits.sum(), hits.size()))
+    return table(["comparison", *(f"`{name}`" for name in EXPORTS), "all"], lines)

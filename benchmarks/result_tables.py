@@ -6,7 +6,7 @@ A table in the manual stands between `<!-- NAME ARGUMENTS -->` and `<!-- end -->
 import csv
 import re
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from math import sqrt
 from pathlib import Path
@@ -46,6 +46,9 @@ RIVALS: Mapping[str, str] = {
 """The methods of `benchmarks.baselines` that sites could use instead of the default."""
 
 BASELINE_COLUMNS: Mapping[str, str] = {"untuned": "untuned", "default": "default", **RIVALS, "centralised": "pooled"}
+
+NO_REFIT = "no-refit"
+"""The tuned default without the refit of its classifier head, so that it takes no step that the rivals lack."""
 
 TUNING_SEED = 0
 """Chooses the learning rates of `benchmarks.baselines`, and enters no score."""
@@ -238,49 +241,70 @@ class BaselineCase:
         remark = ", rate at the grid's edge" if grid and self.rate(method) in (min(grid), max(grid)) else ""
         return f"{self.mean(method, 'served'):.1f} ({self.mean(method, 'result'):.1f}){remark}"
 
-    def lead(self, column: str) -> str:
-        """The tuned default minus the rival with the highest mean, paired by seed."""
-        rival = self.values(max(RIVALS, key=lambda method: self.mean(method, column)), column)
-        leads = [value - rival[seed] for seed, value in self.values("default", column).items()]
-        return f"{fmean(leads):+.1f} ± {stdev(leads):.1f}"
+    def best_rival(self, column: str) -> str:
+        """The rival with the highest mean, which may be training alone."""
+        return max(RIVALS, key=lambda method: self.mean(method, column))
+
+    def leads(self, column: str, rival: str = "", method: str = "default") -> list[float]:
+        """A method minus a rival, by default the best one, paired by seed."""
+        others = self.values(rival or self.best_rival(column), column)
+        return [value - others[seed] for seed, value in self.values(method, column).items()]
 
 
-def baseline_cases(parts: Sequence[str], folder: Path) -> list[BaselineCase]:
+def baseline_cases(files: Iterable[Path]) -> list[BaselineCase]:
     found: dict[str, dict[str, list[Mapping[str, str]]]] = defaultdict(lambda: defaultdict(list))
-    for part in parts:
-        with (folder / f"baselines-{part}.csv").open(newline="", encoding="utf-8") as file:
+    for path in files:
+        with path.open(newline="", encoding="utf-8") as file:
             for row in csv.DictReader(file):
                 found[row["case"]][row["method"]].append(row)
     return [BaselineCase(title, runs) for title, runs in found.items()]
 
 
-def baselines(*parts: str, folder: Path = TABLES) -> str:
+def baselines(cases: Sequence[BaselineCase]) -> str:
     """One row per case, with each method's mean accuracies and the default's leads."""
     rows = [
-        (case.title, *map(case.cell, BASELINE_COLUMNS), case.lead("served"), case.lead("result"))
-        for case in baseline_cases(parts, folder)
+        (case.title, *map(case.cell, BASELINE_COLUMNS), estimate(case.leads("served")), estimate(case.leads("result")))
+        for case in cases
     ]
     return table(("served (result), %", *BASELINE_COLUMNS.values(), "lead, served", "lead, result"), rows)
 
 
-def rivals(*parts: str, folder: Path = TABLES) -> str:
-    """One row per case: the served models of the default, the best other federated method and training alone."""
+def served_rivals(cases: Sequence[BaselineCase]) -> str:
+    """The served models of the default, FedAvg, the best other federated method and training alone."""
     rows = []
-    for case in baseline_cases(parts, folder):
+    for case in cases:
         served = {method: case.mean(method, "served") for method in ("default", *RIVALS)}
         best = max((method for method in RIVALS if method != "local"), key=served.__getitem__)
-        scores = (f"{served['default']:.1f}", f"{served[best]:.1f} {RIVALS[best]}", f"{served['local']:.1f}")
-        rows.append((case.title, *scores, case.lead("served"), case.lead("result")))
-    return table(("accuracy, %", "default", "best rival", "alone", "lead", "lead of the global model"), rows)
+        default, fedavg, rival, alone = (f"{served[method]:.1f}" for method in ("default", "fedavg", best, "local"))
+        leads = case.leads("served", "fedavg"), *(case.leads("served", method=one) for one in ("default", NO_REFIT))
+        rows.append((case.title, default, fedavg, f"{rival} {RIVALS[best]}", alone, *map(estimate, leads)))
+    titles = "default", "FedAvg", "best rival", "alone", "lead over FedAvg", "lead", "lead without the refit"
+    return table(("served models, %", *titles), rows)
 
 
-def baseline_rates(*parts: str, folder: Path = TABLES) -> str:
-    """The chosen learning rates."""
+def global_rivals(cases: Sequence[BaselineCase]) -> str:
     rows = [
-        (case.title, *(f"{case.rate(method):g}" for method in BASELINE_COLUMNS))
-        for case in baseline_cases(parts, folder)
+        (
+            case.title,
+            *(f"{case.mean(method, 'result'):.1f}" for method in ("default", "fedavg")),
+            *(estimate(case.leads("result", rival)) for rival in ("fedavg", "")),
+        )
+        for case in cases
     ]
+    return table(("global model, %", "default", "FedAvg", "lead over FedAvg", "lead"), rows)
+
+
+def baseline_rates(cases: Sequence[BaselineCase]) -> str:
+    """The chosen learning rates."""
+    rows = [(case.title, *(f"{case.rate(method):g}" for method in BASELINE_COLUMNS)) for case in cases]
     return table(("learning rate", *BASELINE_COLUMNS.values()), rows)
+
+
+def baseline_steps(cases: Sequence[BaselineCase]) -> str:
+    """The optimiser steps of all rounds, as a mean over sites and seeds."""
+    methods = {"default": "default", **RIVALS}
+    rows = [(case.title, *(f"{case.mean(method, 'steps'):,.0f}" for method in methods)) for case in cases]
+    return table(("steps per site", *methods.values()), rows)
 
 
 def written(page: str, content: Callable[..., str | None]) -> str:

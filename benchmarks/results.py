@@ -37,6 +37,8 @@ from benchmarks.result_tables import (
     METRICS,
     TABLES,
     accuracies,
+    baseline_cases,
+    baseline_rates,
     baselines,
     differences,
     folder_of,
@@ -131,7 +133,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     elif options.command == "run":
         run(options.output, options.names, {"cifar10": options.cifar10, "cifar100": options.cifar100})
     else:
-        print(baselines(*sorted(path.stem.removeprefix("baselines-") for path in TABLES.glob("baselines-*.csv"))))
+        cases = baseline_cases(sorted(TABLES.rglob("baselines-*.csv")))
+        print(baselines(cases), baseline_rates(cases), sep="\n\n")
 
 
 if __name__ == "__main__":

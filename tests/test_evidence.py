@@ -238,7 +238,8 @@ def test_each_benchmark_accepts_its_steps_command_line(evidence, tmp_path, monke
         raise Parsed
 
     monkeypatch.setattr(argparse.ArgumentParser, "parse_args", parse_only)
-    (tmp_path / "heart").mkdir()
+    for name in ("heart", "exports"):
+        (tmp_path / name).mkdir()
     for step in evidence.STEPS:
         name, *words = step.words(tmp_path)
         words = [str(tmp_path) if word == str(evidence.NVFLARE_ENVIRONMENT) else word for word in words]

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from benchmarks import evidence_pages, evidence_tables, network, nvflare_deployment, privacy, privacy_audit
 from benchmarks.evidence import STEPS
-from benchmarks.evidence_pages import BLOCKS, DATED, PAGES, VERSIONS, content
+from benchmarks.evidence_pages import BLOCKS, DATED, EARLIER, PAGES, VERSIONS, content
 from benchmarks.evidence_runner import DONE, RECORD, read_record, state
 from benchmarks.result_tables import BLOCK, EVIDENCE, written
 
@@ -59,7 +59,6 @@ def test_a_block_is_written_once_a_resumed_copy_has_finished_its_steps(tmp_path,
     for name, value in {"EVIDENCE": stored, "PAGES": [page]}.items():
         monkeypatch.setattr(evidence_pages, name, value)
     monkeypatch.setattr(evidence_pages.result_plots, "draw_beside_paper", lambda _: None)
-    monkeypatch.setattr(evidence_pages, "STUDY_RUNS", {})
     monkeypatch.setattr(evidence_pages, "git", lambda *_: 'project.version = "1.2"')
     page.write_text(old := "Before\n<!-- audit -->\nold\n<!-- end -->\nAfter\n")
 
@@ -84,7 +83,7 @@ def test_a_block_is_written_once_a_resumed_copy_has_finished_its_steps(tmp_path,
         "<!-- end -->",
         "After",
     ]
-    assert content(stored, VERSIONS).splitlines()[2:] == [
+    assert content(stored, VERSIONS).splitlines()[5:] == [
         f"| `{AUDITS[1]}` | 1.2 | HEAD | 2 cores of AMD Y |",
         "| the rest of `privacy` | 1.2 | HEAD | 2 cores of Intel X |",
     ]
@@ -99,12 +98,52 @@ def test_a_block_is_written_once_a_resumed_copy_has_finished_its_steps(tmp_path,
         "| a row | 0.50 | 0.25 |",
         "| a person with five rows | 0.50 | 0.40 |",
     ]
-    assert content(stored, VERSIONS).splitlines()[2:] == [
+    assert content(stored, VERSIONS).splitlines()[5:] == [
         "| the rest of `privacy` | 1.2 | HEAD | 2 cores of Intel X |",
         f"| `{AUDITS[1]}` | 1.2 | later | 2 cores of Intel X |",
     ]
     page.write_text("<!-- audits -->\n<!-- end -->\n")
     assert "a page has the unknown block audits" in run(first).stderr
+
+
+def test_the_versions_are_one_sentence_only_if_all_steps_have_measured_one_commit(tmp_path):
+    attempt = {"state": DONE, "machine": {"cores": 2, "processor": "X"}}
+    steps = {step.name: [attempt] for step in STEPS}
+
+    def versions(steps):
+        return content(write_json(tmp_path / RECORD, {"version": "1.2", "commit": "abc", "steps": steps}), VERSIONS)
+
+    assert versions(steps) == "The command measured version 1.2 at commit abc, on 2 cores of X."
+    assert "| `pay` | 1.2 | def |" in versions(
+        steps | {"pay": [attempt | {"replacement": {"version": "1.2", "commit": "def"}}]}
+    )
+    assert "| benchmarks |" in versions(steps | {"pay": []})
+
+
+def test_earlier_runs_stand_in_for_their_steps_until_the_whole_group_is_stored(tmp_path, monkeypatch):
+    output, stored, earlier = (tmp_path / name for name in ("output", "stored", EARLIER))
+    monkeypatch.setattr(evidence_pages, "git", lambda *_: 'project.version = "1.2"')
+    for name in (*AUDITS, "privacy/attack"):
+        write_json(earlier / name / "result.json", privacy_audit.Audit(1e-5, 0.5, {"models": 0.1}))
+
+    finish(output, AUDITS[0], "X", 0.25)
+    evidence_pages.store(output, stored)
+    assert [line[-6:-2] for line in content(stored, "audit").splitlines()[2:]] == ["0.25", "0.10"]
+
+    for name in (AUDITS[1], "privacy/attack"):
+        finish(output, name, "X", 0.3)
+    evidence_pages.store(output, stored)
+    assert list(earlier.iterdir()) == []
+
+
+def test_a_simulator_is_compared_with_fedavg_in_the_same_turn(tmp_path):
+    others = dict.fromkeys(evidence_tables.SIMULATORS, 1)
+    turns = [{"workload": "table", "fedavg": time} | others for time in (0.25, 0.5)]
+    turns += [{"workload": "table-250", "fedavg": 1}, {"workload": "cnn", "fedavg": 2, "plain": 3}]
+
+    found = evidence_tables.simulator([write_json(tmp_path / "result.json", turns)])
+
+    assert found.splitlines()[3] == "| plain PyTorch loop, ratio | 3.00 (2.00\N{EN DASH}4.00) | - | 1.50 |"
 
 
 def test_attack_rates_are_ranges_over_the_hospitals(tmp_path):

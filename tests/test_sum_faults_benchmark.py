@@ -87,10 +87,8 @@ def test_a_cell_counts_the_runs_without_a_result(losses, text) -> None:
 
 
 @pytest.mark.parametrize(("change", "message"), [("fault", "the fault other"), ("kind", "only 1 of 2 runs")])
-def test_no_stored_run_is_dropped_from_the_table(tmp_path, change, message) -> None:
+def test_no_stored_run_is_dropped_from_the_table(change, message) -> None:
     run = {"kind": "gam", "sites": "equal", "fault": "x2", "rounds": "all"}
-    pd.DataFrame([run]).to_csv(tmp_path / "faults_sums.csv")
-    pd.DataFrame([run | {"kind": "mlp", change: "other"}]).to_csv(tmp_path / "faults_updates.csv")
 
     with pytest.raises(ValueError, match=message):
-        fault_tables.faults(tmp_path)
+        fault_tables.fault_grid(pd.DataFrame([run]), pd.DataFrame([run | {"kind": "mlp", change: "other"}]))

@@ -24,10 +24,10 @@ The references train on exactly the nodes' training samples, so without the fift
 and text, nodes choose that fifth and their noise by secret keys, so repeated runs differ. Scores are accuracy, or for
 tables with two classes AUC and with a numeric target R², times 100.
 
-Large cases run in one process with the model that `--architecture auto` chooses, and tables also with the default and
-with `--epsilon 0`. The result is scored on each site's distribution, and the served model at the largest site. The
-references are the better of scikit-learn's linear model and boosting, on the rows or the same embeddings, and for texts
-also TF-IDF. They train on all of a site's samples.
+Large cases run in one process with the model that `--architecture auto` chooses, and tables also with the linear
+model, with and without noise. The result is scored on each site's distribution, and the served model at the largest
+site. The references are the better of scikit-learn's linear model and boosting, on the rows or the same embeddings, and
+for texts also TF-IDF. They train on all of a site's samples.
 """
 
 import logging

@@ -64,7 +64,7 @@ def linear_table(means: pd.DataFrame) -> str:
         for name, noisy in _by_case(means, DEFAULT).items()
         if name in exact
     ]
-    return table(["gain over training alone", "private linear default", "the same with `--epsilon 0`"], lines)
+    return table(["gain over training alone", "private linear model", "the same with `--epsilon 0`"], lines)
 
 
 def tfidf_table(means: pd.DataFrame) -> str:

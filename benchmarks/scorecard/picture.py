@@ -25,7 +25,7 @@ SCORE_COLUMNS = {
     "alone": ("alone", 0.55),
     "served": ("bflnode", 0.69),
     "pooled": ("pooled", 0.83),
-    "private": ("private\ndefault", 0.97),
+    "private": ("private\nlinear", 0.97),
 }
 """Each score's title, and the position of its right edge in the left panel."""
 
@@ -69,7 +69,7 @@ def draw(path: Path, means: pd.DataFrame, metrics: dict[str, str]) -> None:
 
 
 def _shown_runs(means: pd.DataFrame) -> pd.DataFrame:
-    """A large case shows the result of `auto` as `served`, and that of the default as `private`."""
+    """A large case shows the result of `auto` as `served`, and that of the linear model as `private`."""
     default, auto = (means[means["variant"] == one] for one in (DEFAULT, AUTO))
     private = default.set_index(["case", "split"])["result"].rename("private")
     large = auto.assign(served=auto["result"]).join(private, on=["case", "split"])

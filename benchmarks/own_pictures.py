@@ -34,8 +34,8 @@ from bflnode.fl.images.folder import load_image_folder
 
 register_heif_opener()
 
-DIGITS = ("null", "eins", "zwei", "drei", "vier", "fünf", "sechs", "sieben", "acht", "neun")
-"""Names of scikit-learn's digits: one has an umlaut, as classes of people have."""
+DIGITS = ("zero", "eins", "zwei", "drei", "vier", "fünf", "sechs", "sieben", "acht", "neun")
+"""Names of scikit-learn's digits. One has an umlaut, and none is "null", which an import takes for a missing label."""
 
 PHONE_SIDE = 960
 """Pixels of a phone's photograph on its shorter side."""

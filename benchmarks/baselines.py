@@ -63,7 +63,7 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.inference import logits
 from bflnode.fl.simulation.client_round import read_tensors
 from bflnode.fl.simulation.population import Population, PopulationOptions, Shift, load_data, load_embeddings
-from bflnode.fl.train import fitting, personal
+from bflnode.fl.train import fitting, personalisation
 from bflnode.fl.train.fitting import Fit, Losses, TrainingConfig
 from bflnode.fl.train.local import measure
 from bflnode.fl.train.settings import SiteTraining
@@ -232,7 +232,7 @@ def train_and_predict(shards: Sequence[Shard], method: str, seed: int, settings:
     """
     # A run measures its models in every round, which would take as long as training.
     without_tests = [replace(shard, test=shard.train.take(np.arange(1))) for shard in shards]
-    refit = patch.object(personal, "REFIT_STEPS", 0) if method == NO_REFIT else nullcontext()
+    refit = patch.object(personalisation, "REFIT_STEPS", 0) if method == NO_REFIT else nullcontext()
     entry = METHODS["default" if method == NO_REFIT else method]
     with counted_steps() as steps, refit:
         run, models = served_model.train(without_tests, seed, EqualStepsRun, **settings, **entry)

@@ -10,7 +10,7 @@ import pytest
 from benchmarks import baselines, evidence_tables, result_tables, served_model
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.simulation.population import load_data
-from bflnode.fl.train import fitting, personal, settings
+from bflnode.fl.train import fitting, personalisation, settings
 
 
 @pytest.mark.slow
@@ -43,7 +43,7 @@ def test_every_method_takes_the_steps_and_image_shifts_of_the_default(method, mo
 
 @pytest.mark.slow
 def test_only_the_personalised_models_differ_without_the_refit(monkeypatch):
-    monkeypatch.setattr(personal, "MAX_MISFIT", -1)  # every site refits
+    monkeypatch.setattr(personalisation, "MAX_MISFIT", -1)  # every site refits
     shards = baselines.Case("two", 1.0, samples=100, sites=2).shards(load_data("digits", None), 1)
 
     default, without = (

@@ -54,14 +54,14 @@ COMMANDS = (
 )
 
 SUSPENDING_LAUNCHER = f"""
-from bflnode.fl import runtime
+from bflnode.fl import torch_setup
 
-runtime.preload()
+torch_setup.preload()
 
 import trio
 from bflnode.node.duties.personalisation import Personaliser
 from bflnode.node.workers import launcher
-from bflnode.node.workers.handle import Trainer
+from bflnode.node.workers.handle import WorkerHandle
 from bflnode.node.workers.jobs import CoalitionsJob
 
 async def personalise(self, task, pending, original=Personaliser._personalise):
@@ -69,12 +69,12 @@ async def personalise(self, task, pending, original=Personaliser._personalise):
         await trio.sleep_forever()
     await original(self, task, pending)
 
-async def execute(self, job, on_progress, original=Trainer._execute):
+async def execute(self, job, on_progress, original=WorkerHandle._execute):
     if isinstance(job, CoalitionsJob):
         await trio.sleep_forever()
     return await original(self, job, on_progress)
 
-Personaliser._personalise, Trainer._execute = personalise, execute
+Personaliser._personalise, WorkerHandle._execute = personalise, execute
 launcher.main()
 """
 """A testnet's launcher, whose nodes never begin a valuation or one of the `PENDING_ROUNDS`."""

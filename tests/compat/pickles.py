@@ -29,6 +29,7 @@ from torch import nn
 
 import bflnode
 from bflnode.models import Architecture, architecture, get_tensors
+from bflnode.node.studies.capture.recipe_source import write_recipe
 
 PUBLIC_MODULES = ("bflnode", *(f"bflnode.{name}" for name in ("client", "datasets", "methods", "models", "studies")))
 
@@ -179,15 +180,9 @@ def main(folder):
         outputs = save_models(folder, Path(scratch))
     members = picklable_members()
     paths = {f"{one.__module__}:{one.__qualname__}" for one in members}.union(*map(pickled_paths, folder.glob("*.pt")))
-    with suppress(ImportError):
-        from bflnode.node.studies.capture import recipe_source
-
-        functions = {"build_model": build_model}
-        is_first = not hasattr(recipe_source, "write_recipe")  # 0.5.0
-        text = recipe_source.recipe_text(functions) if is_first else recipe_source.write_recipe(functions, {}).text
-        (folder / "recipe").mkdir()
-        (folder / "recipe" / "recipe.py").write_text(text)
-        paths |= set(map(recipe_path, members | public_members()))
+    (folder / "recipe").mkdir()
+    (folder / "recipe" / "recipe.py").write_text(write_recipe({"build_model": build_model}, {}).text)
+    paths |= set(map(recipe_path, members | public_members()))
     (folder / "released.json").write_text(json.dumps({"outputs": outputs, "paths": sorted(paths)}))
 
 

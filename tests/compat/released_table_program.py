@@ -20,7 +20,7 @@ import numpy as np
 
 import bflnode
 from bflnode.models import SklearnEstimator, TableModel
-from bflnode.node.cli import bflnode as command
+from bflnode.node.cli.root import bflnode as command
 
 ATTRIBUTES = ("id", "class_names", "classes_", "input_shape", "unfinished", "text_column", "state_dict")
 

@@ -22,7 +22,10 @@ RUN_COMMANDS = """
 import json, sys
 from contextlib import redirect_stdout
 from pathlib import Path
-from bflnode.node.cli.root import bflnode
+try:
+    from bflnode.node.cli.root import bflnode
+except ImportError:  # up to 0.12.0
+    from bflnode.node.cli import bflnode
 
 folder = Path(sys.argv[1])
 for name, words in json.loads((folder.parent / "commands.json").read_text()).items():

@@ -28,7 +28,7 @@ def _restored_determinism(monkeypatch):
 
 
 def try_training(task, size=8, **arguments):
-    task.call("train.own_trial:try_training", {}, size=size, **arguments)
+    task.call("train.own_check:try_training", {}, size=size, **arguments)
 
 
 def advised_line(refusal):

@@ -166,8 +166,8 @@ def test_inspecting_a_file_imports_no_torch():
     write_model(Path("gam"), "gam", schema_of(2))
     code = """
 import sys
-from bflnode.node.cli.training import _curves, importance
-for command in _curves.model_curves, importance.model_importance:
+from bflnode.node.cli.training import curves, importance
+for command in curves.model_curves, importance.model_importance:
     command(["--model", "gam"], standalone_mode=False)
 sys.exit("torch" in sys.modules)
 """

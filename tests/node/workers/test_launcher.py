@@ -114,12 +114,12 @@ def test_who_starts_a_node_with_low_priority_gets_trainers_of_that_priority(tmp_
 import os, sys, trio
 from contextlib import AsyncExitStack
 from pathlib import Path
-from bflnode.node.workers.handle import make_trainer
+from bflnode.node.workers.handle import make_worker
 from bflnode.node.workers.jobs import WarmUpJob
 from bflnode.node.workers.start import worker_starter
 async def main():
     async with AsyncExitStack() as stack:
-        trainer = make_trainer(Path(sys.argv[1]), worker_starter(), stack)
+        trainer = make_worker(Path(sys.argv[1]), worker_starter(), stack)
         await trainer.run(WarmUpJob())
         print(os.getpriority(os.PRIO_PROCESS, trainer.status().process_id))
 trio.run(main)

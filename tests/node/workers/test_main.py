@@ -402,13 +402,13 @@ NODE = """
 import sys, trio
 from contextlib import AsyncExitStack
 from pathlib import Path
-from bflnode.node.workers.handle import make_trainer
+from bflnode.node.workers.handle import make_worker
 from bflnode.node.workers.jobs import TrainJob
 from bflnode.node.workers.start import worker_starter
 
 async def main(run_directory, *job):
     async with AsyncExitStack() as stack:
-        trainer = make_trainer(Path(run_directory), worker_starter(), stack)
+        trainer = make_worker(Path(run_directory), worker_starter(), stack)
         tell = lambda *_: print(trainer.status().process_id, "torch" in sys.modules, flush=True)
         await trainer.run(TrainJob(*job, epochs=100_000), tell)
 

@@ -199,7 +199,7 @@ async def test_requests_that_the_disk_never_answers_leave_threads_for_the_signer
                         for protocol, request in requests.items():
                             held.append(await raw_stream(stranger.network, stranger.node, protocol))
                             await held[-1].write(framed(request.to_bytes()))
-                await eventually(lambda: node._switchboard.serving.statistics().tasks_waiting > 8)
+                await eventually(lambda: node._router.serving.statistics().tasks_waiting > 8)
                 assert trio.to_thread.current_default_thread_limiter().borrowed_tokens == 0
                 sent = transfer(node)
                 node.relay.submit(sent)

@@ -71,7 +71,7 @@ class Acceptance:
     async def _require_recipe(self, duty: AcceptTask, model: TaskModel) -> None:
         """A validator that has to run the task's recipe needs the owner's approval, and a model that builds."""
         if (approved := await approved_recipe(self._tools, duty.task, model)) is not None:
-            recipes = RecipeStore(self._tools.open_gate().store.home)
+            recipes = RecipeStore(self._tools.gate.store.home)
             await read_local_data(
                 duty.specification, partial(recipes.require_built, approved.installation), may_hang=True
             )

@@ -21,14 +21,13 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.data.splitting import subkey
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.support.threads import ordered_map
-from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.home import HomeError
 from bflnode.node.ingest.recipes import RecipeFailedError
 from bflnode.node.ingest.summary import DatasetFiles, data_salt
 from bflnode.node.journal import Journal
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.privacy.context import GateContext, TaskView
-from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate, ReleasePlan
 from bflnode.node.support.clock import now_ms
 from bflnode.node.sync.blob_exchange import BlobExchange
@@ -48,7 +47,7 @@ ABANDONED_S = 600
 _SCRATCH_NAME = re.compile(r"\w+-(?P<task>[0-9a-f]{32})-(?P<number>\d+)-\d+\.safetensors.*")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class DutyContext:
     """What the work is done with."""
 
@@ -60,28 +59,28 @@ class DutyContext:
     workers: JobRunner
     journal: Journal
     shard: Path
+    sets: Path
+    """Folder of data besides `shard`; see `ingest.summary`."""
     scratch: Path
     device: str
+    gate: Gate
+    """Releases everything that is derived from the data."""
+    context: Callable[[], GateContext]
+    """The chain facts and settings for the gate, as of now."""
+    state: Callable[[], StateReader]
+    """The chain's state as of now."""
+    history: Callable[[], StateReader]
+    """`state` with the records of archived tasks."""
     time_ms: Callable[[], int] = now_ms
     """The chain's time: deadlines are in it, and the own clock may be wrong."""
-    sets: Path | None = None
-    """Folder of data besides `shard`; see `ingest.summary`."""
-    gate: Gate | None = None
-    """Releases everything that is derived from the data; by default that of the journal's home."""
-    context: Callable[[], GateContext] = GateContext
-    """The chain facts and settings for the gate, as of now."""
     update_scale: float = 1.0
     """The setting `training.update_scale`."""
     report_problems: dict[bytes, str] = field(default_factory=dict, compare=False)
     """By task, why the site reported no metric in its last round; for the owner only."""
-    state: Callable[[], StateReader] | None = None
-    """The chain's state as of now; without it, labels are not checked."""
     loader_workers: int = 0
     precision: str = "float32"
     testnet_seed: bytes = b""
     """Empty except in a seeded testnet. Masks and the noise of differential privacy never depend on it."""
-    history: Callable[[], StateReader] | None = None
-    """`state` with the records of archived tasks; without it, a changed train/test split is not logged."""
     files: FileGuard | None = None
     """Knows whose files are whose; without it, a member may name any file."""
 
@@ -110,15 +109,6 @@ class DutyContext:
                         if task is not None and (not task.is_open or int(found["number"]) < task.round):
                             path.unlink()
 
-    def open_gate(self) -> Gate:
-        """The gate. Where the journal is in no home, the ledger is kept in the journal's folder."""
-        if self.gate is not None:
-            return self.gate
-        home = Home(self.journal.directory.parent.parent)
-        if home.rounds != self.journal.directory:
-            home = Home(self.journal.directory)
-        return Gate(DatasetStore(home, self.shard, self.sets))
-
 
 async def read_local_data(
     specification: TaskSpecification, look: Callable[[], Seen], *, may_hang: bool = False
@@ -144,7 +134,7 @@ class DutyHandler:
     def __init__(self, tools: DutyContext) -> None:
         self._tools = tools
         self.data = DatasetFiles(tools.shard, tools.sets)
-        self._gate = tools.open_gate()
+        self._gate = tools.gate
         try:
             tools.scratch.mkdir(parents=True, exist_ok=True)
         except OSError as error:

@@ -101,7 +101,7 @@ class FinalScorer:
         self._chain, self._tools = chain, tools
         self._background, self._baseline_trainer = background, baseline_trainer
         self.scoring: Task | None = None
-        self._store = tools.open_gate().store
+        self._store = tools.gate.store
         self._tasks = TaskHistory[Task]()
         self._done: set[Hash] = set()
         self._done_early: set[Hash] = set()

@@ -115,7 +115,7 @@ class LabelChecking(DutyHandler):
         return heeds_label_report(self._round(slot), self._tools.key.account)
 
     def _round(self, slot: Slot) -> LearningRound | None:
-        return None if self._tools.state is None else round_of(self._tools.state(), slot.task)
+        return round_of(self._tools.state(), slot.task)
 
     def _remaining_s(self, slot: Slot) -> float:
         """By the round's own clock, which stands still while the chain does."""
@@ -123,7 +123,7 @@ class LabelChecking(DutyHandler):
         return 0.0 if current is None else max(0, current.deadline_ms - current.clock_ms) / 1000
 
     def _source(self, duty: Train) -> JointSource | None:
-        if self._tools.state is None or not checks_labels(duty.specification, duty.terms):
+        if not checks_labels(duty.specification, duty.terms):
             return None
         settled = SETTLED.get(self._tools.state(), settled_key(duty.slot.task, duty.slot.number - 1))
         if settled is None:

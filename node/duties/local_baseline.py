@@ -103,7 +103,7 @@ class BaselineTrainer:
         self._tools = tools
         self._worker = worker
         self._test_set = test_set
-        self._store = tools.open_gate().store
+        self._store = tools.gate.store
         self.schedule = BaselineSchedule(tools, has_one_gpu)
         self._problem = ""
         self._retries = Retries()

@@ -79,7 +79,7 @@ class Scorer:
     ) -> None:
         self._chain = chain
         self._tools = tools
-        self._gate = tools.open_gate()
+        self._gate = tools.gate
         self._background = background
         self._test_set = test_set
         self._done: dict[Hash, int] = {}

@@ -164,7 +164,7 @@ async def approved_recipe(
         return None
     view = tools.context().task(task.hex())
     assert view is not None, "a duty's task is on the chain"
-    store, requester = tools.open_gate().store, None if view.is_founding else view.requester
+    store, requester = tools.gate.store, None if view.is_founding else view.requester
     settings, module = model.manifest.recipe.settings, model.manifest.module
 
     def find() -> Installation:
@@ -225,7 +225,7 @@ async def complete_training(tools: DutyContext, duty: Train, job: TrainJob, plan
     data = await read_local_data(duty.specification, partial(recipe_input, Path(job.shard_path)))
     # Training may span all attempts at a round, each extended once; it is cancelled when the round ends.
     timeout_s = 2 * MAX_ATTEMPTS * duty.specification.deadlines.commit_ms / 1000
-    profile, home = task_profile(duty.specification, duty.terms), tools.open_gate().store.home
+    profile, home = task_profile(duty.specification, duty.terms), tools.gate.store.home
     recipe = replace(
         recipe,
         round=duty.slot.number,

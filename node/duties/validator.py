@@ -170,7 +170,7 @@ class ValidatorDuties(DutyHandler):
         tools = self._tools
 
         def left_s() -> float:
-            current = None if tools.state is None else round_of(tools.state(), duty.slot.task)
+            current = round_of(tools.state(), duty.slot.task)
             return (last_vote_ms(current, duty.deadline_ms, phase_ms) - tools.time_ms()) / 1000
 
         return Patience(left_s, PATIENCE_FLOOR_S, QUIET_S, self._share_of_time_left_s(duty.deadline_ms), enough, TICK_S)

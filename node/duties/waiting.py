@@ -33,7 +33,7 @@ MAX_MARGIN_SHARE = 0.4
 
 def sharing_of(tools: DutyContext, author: AccountId, size_bytes: int = 0) -> Sharing | None:
     """How this node shares the download of a blob that all validators need; None if it is not one of them."""
-    validators = () if tools.state is None else current_validators(tools.state()).accounts
+    validators = current_validators(tools.state()).accounts
     fetchers = [account for account in validators if account != author]
     if tools.key.account not in fetchers:
         return None

@@ -31,9 +31,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.config.home import Home, write_seed
 from bflnode.node.duties.client import ClientDuties
-from bflnode.node.duties.context import DutyContext
 from bflnode.node.duties.errors import CannotFulfilError
-from bflnode.node.journal import Journal
 from bflnode.node.owner.importing import store_dataset
 from bflnode.node.privacy.context import OPEN, ContextReader, GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
@@ -44,6 +42,7 @@ from bflnode.node.workers.jobs import StatisticJob
 from bflnode.node.workers.sum_jobs import sum_task
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import ORDER, TERMS, accept, network, publish
+from tests.node.duties.contexts import duty_context
 from tests.node.privacy import sites as tables
 
 SCHEMA = Schema.from_document(tomllib.loads(tables.SCHEMA)["schema"])
@@ -83,8 +82,8 @@ class Site:
         home, chain = self.home, self.world.chain
         self.gate, self.blobs = Gate(DatasetStore(home)), BlobStore(home.blobs)
         self.reader, self.done, self.snapshot = ContextReader(chain.genesis, self.account), set(), (None, None)
-        parts = (chain.chain_id, chain.keys[self.actor], self.blobs, self, None, self, Journal(home.rounds), home.shard)
-        self.work = ClientDuties(DutyContext(*parts, home.scratch, "cpu", gate=self.gate, context=self.context))
+        parts = {"blobs": self.blobs, "exchange": self, "workers": self, "gate": self.gate, "context": self.context}
+        self.work = ClientDuties(duty_context(home, chain, key=chain.keys[self.actor], **parts))
 
     def context(self):
         chain = self.world.chain

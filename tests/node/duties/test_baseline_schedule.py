@@ -62,7 +62,7 @@ def schedule_of(*views, home=None):
     by_key = {one.id.hex(): one for one in views}
     context = SimpleNamespace(task=by_key.get, open_tasks=[one for one in views if one.status is TaskStatus.RUNNING])
     gate = SimpleNamespace(store=SimpleNamespace(home=home))
-    schedule = BaselineSchedule(SimpleNamespace(context=lambda: context, open_gate=lambda: gate), lambda: False)
+    schedule = BaselineSchedule(SimpleNamespace(context=lambda: context, gate=gate), lambda: False)
     for one in views:
         schedule.set_rounds_left(one.id, 1)
     return schedule

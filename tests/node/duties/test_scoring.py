@@ -20,9 +20,7 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.duties.context import DutyContext
 from bflnode.node.duties.scoring import Scorer
-from bflnode.node.journal import Journal
 from bflnode.node.models.served_task import write_choice
 from bflnode.node.workers.handlers import run_job
 from bflnode.node.workers.jobs import WORKER_MESSAGES
@@ -33,6 +31,7 @@ from tests.consensus.rounds.test_sums import ALL, SHAPE, aggregate, release, ter
 from tests.fl.serving.export.test_graphs import run_torch
 from tests.node.command_line import complaint, read, run
 from tests.node.dashboard.test_public_pages import visitor
+from tests.node.duties.contexts import duty_context
 from tests.node.stored_homes import home_of
 
 pytestmark = pytest.mark.usefixtures("cached_baselines")
@@ -89,8 +88,8 @@ def returned_site(target, outcomes, weight, bias, is_newton=True):
         jobs.append(scorer.scoring.id)
         return WORKER_MESSAGES.decode(WORKER_MESSAGES.encode(run_job(job, print, 1))[4:])
 
-    trainer, exchange, journal = SimpleNamespace(run=work), SimpleNamespace(attempt=attempt), Journal(home.rounds)
-    tools = DutyContext(b"", harness.keys[0], blobs, exchange, None, trainer, journal, home.shard, home.scratch, "cpu")
+    trainer = SimpleNamespace(run=work)
+    tools = duty_context(home, harness, blobs=blobs, exchange=SimpleNamespace(attempt=attempt), workers=trainer)
     scorer = Scorer(harness, tools, trainer)
     trio.run(scorer.catch_up)
     assert not jobs

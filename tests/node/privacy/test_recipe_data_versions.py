@@ -37,7 +37,7 @@ class CachingSite(Site):
 
     async def seen(self):
         """Train once: the row counts in the file and in both caches, and the calls that the process has had."""
-        tools = SimpleNamespace(context=lambda: self.context, open_gate=lambda: self.gate, loader_workers=0)
+        tools = SimpleNamespace(context=lambda: self.context, gate=self.gate, loader_workers=0)
         model = task_model(self.spec.architecture_id, TaskManifest(recipe=self.spec).to_bytes())
         run = await approved_recipe(tools, self.task(0).id, model, self.name)
         self.state, data = run.installation.state, recipe_input(self.gate.store.path(self.name))

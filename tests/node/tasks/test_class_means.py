@@ -22,9 +22,7 @@ from bflnode.fl.scoring.evaluation import log_probabilities
 from bflnode.fl.sums.class_means.blend import blended
 from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.duties.context import DutyContext
 from bflnode.node.duties.scoring import Scorer
-from bflnode.node.journal import Journal
 from bflnode.node.membership.founding.network_file import NetworkFile, draft_for_model, founding_task
 from bflnode.node.models.served_task import write_choice
 from bflnode.node.privacy.guarantee import privacy_text, rounds_share
@@ -42,6 +40,7 @@ from tests.consensus.harness import blob
 from tests.consensus.rounds.test_sums import ALL, SHAPE, aggregate, release, terms, vote
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import read, run
+from tests.node.duties.contexts import duty_context
 from tests.node.stored_homes import home_of
 from tests.node.tasks.site_data import TOPICS, write_texts
 
@@ -159,10 +158,8 @@ def test_reports_predictions_and_exports_all_use_the_blend(tmp_path, monkeypatch
     async def work(job):
         return run_job(job, print, 1)
 
-    trainer, exchange, blobs = SimpleNamespace(run=work), SimpleNamespace(attempt=attempt), BlobStore(home.blobs)
-    tools = DutyContext(
-        b"", harness.keys[0], blobs, exchange, None, trainer, Journal(home.rounds), home.shard, home.scratch, "cpu"
-    )
+    trainer = SimpleNamespace(run=work)
+    tools = duty_context(home, harness, exchange=SimpleNamespace(attempt=attempt), workers=trainer)
     trio.run(Scorer(harness, tools, trainer).catch_up)
     own, test = blended(head, load_shard(home.shard).train), shard.test
 

@@ -4,19 +4,15 @@ from collections.abc import Mapping
 from typing import Any
 
 from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS, IMPUTATION_SWEEPS, ITERATIVE_ROUNDS, QUARTILE_ROUNDS
+from bflnode.fl.formulas.plan import SITE_EFFECTS
 
 
-def read_site_effects(value: object) -> object:
-    """Whether there are site effects, fixed or random; raises `ValueError`."""
-    choice = {"fixed": True, "none": False, "random": True}.get(str(value).strip().lower(), value)
-    if not isinstance(choice, bool):
+def read_site_effects(value: object) -> str:
+    """One of `SITE_EFFECTS`, from its name in any case or from a boolean; raises `ValueError`."""
+    choice = ("fixed" if value else "none") if isinstance(value, bool) else str(value).strip().lower()
+    if choice not in SITE_EFFECTS:
         raise ValueError('write "fixed" or true, "none" or false, or "random"')
     return choice
-
-
-def is_random(site_effects: object) -> bool:
-    """Whether a raw value of `site_effects` asks for random intercepts."""
-    return str(site_effects).strip().lower() == "random"
 
 
 def as_tuple(value: object) -> tuple[object, ...]:
@@ -44,7 +40,8 @@ def read_weights(value: object) -> object:
 def _needs_iteration(analysis: Mapping[str, Any]) -> bool:
     """Whether the options make even a linear regression take further rounds."""
     has_sandwich = str(analysis.get("errors", "model")).strip().lower() != "model"
-    return is_random(analysis.get("site_effects")) or "weights" in analysis or has_sandwich
+    is_random = str(analysis.get("site_effects")).strip().lower() == "random"
+    return is_random or "weights" in analysis or has_sandwich
 
 
 def implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:

@@ -37,6 +37,4 @@ def with_used_columns(settings: TaskSettings) -> TaskSettings:
 
 
 def _value(settings: TaskSettings, key: str) -> Any:
-    if key == "site_effects" and settings.has_random_intercepts:
-        return "random"
     return settings.selected_columns if key == "columns" else getattr(settings, key)

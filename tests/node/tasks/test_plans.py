@@ -12,9 +12,10 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.formulas.plan import Plan
 from bflnode.fl.formulas.text import plan_lines
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.node.cli.console.recipe_settings import parse_assignment
 from bflnode.node.config.home import HomeError
 from bflnode.node.tasks.publish import build_draft
-from bflnode.node.tasks.task_file import read_order
+from bflnode.node.tasks.task_file import parse_settings, read_order
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.workers.sum_jobs import sum_task
 from bflnode.storage.blob_store import BlobStore
@@ -50,6 +51,20 @@ def test_a_task_file_publishes_its_plan_and_only_the_columns_that_it_uses(tmp_pa
 def test_site_effects_reach_the_plan(tmp_path, given, planned):
     order = drafted(tmp_path, **ONE, site_effects=given, participants=10)
     assert Plan.from_bytes(order.plan).analyses[0].site_effects == planned
+
+
+@pytest.mark.parametrize(
+    ("given", "held"),
+    [(True, "fixed"), ("fixed", "fixed"), (False, "none"), ("None", "none"), (None, "none"), (" Random ", "random")],
+)
+def test_site_effects_survive_a_dump_of_the_settings(given, held):
+    settings = parse_settings({"name": "paper", "reward": 1, "analysis": "linear", "site_effects": given})
+    again = parse_settings(settings.model_dump(by_alias=True, exclude_unset=True))
+    assert (settings.site_effects, again.site_effects, again.has_plan) == (held, held, held == "random")
+
+
+def test_set_takes_site_effects_as_a_boolean_or_a_name():
+    assert [parse_assignment(f"site_effects={text}")[1] for text in ("false", "random")] == [False, "random"]
 
 
 def test_a_chain_before_edition_5_refuses_a_plan(tmp_path):

@@ -94,8 +94,9 @@ from bflnode.node.privacy.outputs.masks import masked, public_key, view_of
 from bflnode.node.privacy.policy import Policy
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.studies.testnet import Testnet, start_testnet
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 from bflnode.node.workers.jobs import StatisticJob, SumRound
-from bflnode.node.workers.sum_jobs import round_start, run_statistic, sum_task
+from bflnode.node.workers.sum_jobs import round_start, run_statistic
 from bflnode.storage.blob_store import BlobStore
 
 CHAIN = ChainId(bytes(32))

@@ -32,8 +32,8 @@ from bflnode.node.privacy.guarantee import cost_of, rounds_share, update_share
 from bflnode.node.support.formatting import printable
 from bflnode.node.sync.scheduling import DOWNLOAD_TASK
 from bflnode.node.task_profile import profile_of
+from bflnode.node.workers.aggregation.sum_planning import max_state_bytes
 from bflnode.node.workers.jobs import AgreementJob, AgreementResult
-from bflnode.node.workers.sum_jobs import max_state_bytes
 from bflnode.storage.errors import StorageError
 
 from . import auto_cancel

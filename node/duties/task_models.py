@@ -30,8 +30,8 @@ from bflnode.node.task_model import model_of
 from bflnode.node.task_profile import has_loop_module, recipe_training, task_profile
 from bflnode.node.workers.aggregation.job_planning import choice_name, strategy_of
 from bflnode.node.workers.aggregation.schemes import UpdateCheck, round_scheme
+from bflnode.node.workers.aggregation.sum_planning import max_state_bytes, sum_files, sum_task
 from bflnode.node.workers.jobs import RecipeRun, SumRound, TrainJob
-from bflnode.node.workers.sum_jobs import max_state_bytes, sum_files, sum_task
 
 from .context import DutyContext, read_local_data
 from .errors import CannotFulfilError, DatasetUnusableError
@@ -125,7 +125,7 @@ async def fetch_sum_task(tools: DutyContext, specification: TaskSpecification, t
         return task
 
     try:
-        for blob in sum_files(terms):
+        for blob in sum_files(specification, terms):
             await _fetch_bounded(tools, blob, "schema, plan or manifest", MAX_MANIFEST_BYTES)
         return await trio.to_thread.run_sync(resolve)
     except ValueError as error:

@@ -33,7 +33,7 @@ from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import is_of_table, site_sums_text
 from bflnode.node.privacy.ledger import LedgerEntry
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.workers.sum_jobs import sum_task
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 
 from .binding import choose_dataset
 from .enrolment import Consent, approval_entry, candidates

@@ -10,7 +10,7 @@ from bflnode.consensus.rounds.sums import state_after
 from bflnode.fl.analyses.report import findings
 from bflnode.fl.analyses.results import Findings, no_findings
 from bflnode.node.api.analysis_types import AnalysisInfo
-from bflnode.node.workers.sum_jobs import sum_task
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 
 
 def analysis_json(task: Task, settled: SettledRound | None, files: Sequence[bytes] | None) -> AnalysisInfo:

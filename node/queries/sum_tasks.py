@@ -4,8 +4,7 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.chain.terms import Screen, Terms, screen_of
 from bflnode.node.task_profile import profile_of, task_profile
-from bflnode.node.workers.aggregation.job_planning import rule_text
-from bflnode.node.workers.optimiser_jobs import optimiser_text
+from bflnode.node.workers.aggregation.job_planning import optimiser_text, rule_text
 
 SPOILT = (
     "The sum of the clients' vectors was invalid, so the round changed nothing: at least one client sent a faulty "

@@ -1,16 +1,12 @@
 """The jobs of a task on sums: a site's vector, the next model and solver state, and the losses of coalitions."""
 
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, cast
 
-from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
-from bflnode.consensus.chain.sum_terms import MAX_COHORT, Method, SumTerms
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, has_wide_calibration, plan_id
+from bflnode.consensus.chain.sum_terms import MAX_COHORT
 from bflnode.consensus.chain.transaction import SumOutcome
-from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.engines import engine_for, reducer_for
 from bflnode.fl.models.forest import TREES
@@ -22,7 +18,7 @@ from bflnode.fl.sums.ring import OutOfRangeError, SpoiltSumError, check_total, p
 from bflnode.fl.sums.screening import measure, measure_all
 from bflnode.fl.sums.secure_fedavg import MeanOfUpdates
 from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic, serialize_update
-from bflnode.fl.sums.task import ANALYSES, MEAN, MEAN_KEEPING_VERSION, SumTask
+from bflnode.fl.sums.task import ANALYSES, MEAN, SumTask
 from bflnode.fl.tensors.parts import parts
 from bflnode.fl.tensors.weights import parse, serialize
 
@@ -46,47 +42,6 @@ from .optimiser_jobs import take_step
 if TYPE_CHECKING:
     from bflnode.fl.analyses.staged.engine import StagedEngine
     from bflnode.fl.sums.trees.engine import TreesEngine
-
-
-def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[BlobId], bytes]) -> SumTask:
-    """A task on sums as `fl.sums` takes it; `read` gives the content of its `sum_files`."""
-    sums, contents = terms.sums, {blob: read(blob) for blob in sum_files(terms)}
-    assert sums is not None, "the task sums vectors"
-    if sums.plan != NO_BLOB and not contents[sums.plan]:
-        raise ValueError("the task's plan is empty: publish the task again")
-    return SumTask(
-        method=sums.method.name.lower(),
-        architecture_id=specification.architecture,
-        manifest=contents.get(terms.manifest, b""),
-        schema=contents.get(terms.schema, b""),
-        rounds=specification.rounds - sums.stages,
-        is_private=terms.epsilon_milli > 0,
-        has_site_effects=sums.has_site_effects,
-        columns=sums.columns,
-        server_step=specification.step_permille / PERMILLE,
-        min_sites=sums.min_cohort,
-        version=MEAN_KEEPING_VERSION if has_wide_calibration(terms) else sums.version,
-        report_times=tuple(time / PERMILLE for time in sums.report_times_milli),
-        plan=contents.get(sums.plan, b""),
-        learning_rate=specification.learning_rate_micro / 10**6,
-    )
-
-
-def sum_files(terms: Terms) -> tuple[BlobId, ...]:
-    """The files that define a task's method."""
-    needs_schema = terms.sums is not None and terms.sums.method is not Method.MEAN
-    files = (terms.manifest, terms.schema if needs_schema else NO_BLOB, plan_id(terms))
-    return tuple(blob for blob in files if blob != NO_BLOB)
-
-
-def max_state_bytes(sums: SumTerms) -> int:
-    """Bound on a solver state, which holds a few matrices of the size of a vector."""
-    return 16 * sums.update_bytes + 2**20
-
-
-def sum_round(task: SumTask | None, number: int, base_path: str, state_path: str) -> SumRound | None:
-    """A round of a task on sums, for a job that also serves tasks on models; None for those."""
-    return None if task is None else SumRound(task, number, base_path, state_path)
 
 
 def round_start(current: SumRound) -> RoundStart:

@@ -37,9 +37,9 @@ from bflnode.node.privacy.context import OPEN, ContextReader, GateContext
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import Policy
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 from bflnode.node.workers.handlers import run_job
 from bflnode.node.workers.jobs import StatisticJob
-from bflnode.node.workers.sum_jobs import sum_task
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import ORDER, TERMS, accept, network, publish
 from tests.node.duties.contexts import duty_context

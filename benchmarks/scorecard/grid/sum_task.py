@@ -37,7 +37,7 @@ from bflnode.node.findings.disagreement import registered_counts
 from bflnode.node.tasks.assembly import resolve_settings, task_inputs
 from bflnode.node.tasks.entry_points import PUBLISHED
 from bflnode.node.tasks.task_file import TaskSettings
-from bflnode.node.workers.sum_jobs import sum_task
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 
 from .sum_ledger import Claim, SumChain
 from .sum_sites import Consortium, points

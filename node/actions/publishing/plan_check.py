@@ -15,7 +15,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.publish import Draft
-from bflnode.node.workers.sum_jobs import sum_task
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 
 from .site_data import OwnData, fitting_data
 

@@ -76,8 +76,7 @@ def init(output: Path, compose: bool, **values: Any) -> None:
     from bflnode.node.testnets.compose import write_compose_file
     from bflnode.node.testnets.homes import make_testnet
     from bflnode.node.testnets.models import founding_model, runs_in_containers
-    from bflnode.node.workers.aggregation.job_planning import rule_text
-    from bflnode.node.workers.optimiser_jobs import optimiser_text
+    from bflnode.node.workers.aggregation.job_planning import optimiser_text, rule_text
 
     from .options import parse_options
 

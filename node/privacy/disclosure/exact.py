@@ -31,7 +31,7 @@ from bflnode.node.privacy.datasets.used_data import used_data
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.ledger import PIN, Event, LedgerEntry
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.workers.sum_jobs import sum_task
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 
 from .analysed_rows import analysed_rows
 from .cohorts import has_registered_content, released_cohort

@@ -14,7 +14,7 @@ from bflnode.node.ingest.summary import MAX_REMEMBERED, summary
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.workers.sum_jobs import sum_task
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError
 

@@ -19,7 +19,8 @@ from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.node.keys.sealing import open_sealed
 from bflnode.node.workers.jobs import Clip, CoalitionsJob, LookAhead, Start, ValuedClient
 from bflnode.node.workers.learners import check_validation_set
-from bflnode.node.workers.sum_jobs import sum_round
+
+from .sum_planning import sum_round
 
 
 class UnusableError(ValueError):

@@ -8,9 +8,10 @@ from dataclasses import dataclass
 from itertools import combinations
 from typing import TYPE_CHECKING, Protocol
 
+from bflnode.consensus.chain.optimiser_terms import NANO, PICO, OptimiserTerms
 from bflnode.consensus.chain.specification import PERMILLE, Similarity, TaskSpecification, Weighting
-from bflnode.consensus.chain.terms import Terms, compresses, has_group_models
-from bflnode.fl.aggregate.registry import STRATEGIES, Strategy
+from bflnode.consensus.chain.terms import Terms, compresses, has_group_models, optimiser_of
+from bflnode.fl.aggregate.registry import STRATEGIES, ServerOptimiser, Strategy
 
 if TYPE_CHECKING:
     from bflnode.consensus.chain.task import SettledClient
@@ -148,6 +149,18 @@ def rule_text(specification: TaskSpecification, terms: Terms | None = None) -> s
     by = "" if needs_probe(specification) else ", compared by updates"
     rule, combination = choice_name(specification.rule.name), choice_name(specification.combination.name)
     return f"{rule} of {combination}{step}{momentum}{shared}{by}"
+
+
+def server_optimiser(terms: OptimiserTerms) -> ServerOptimiser:
+    """A task's optimiser as `fl.aggregate` takes it."""
+    eta, beta1, beta2 = (value / NANO for value in (terms.eta_nano, terms.beta1_nano, terms.beta2_nano))
+    return ServerOptimiser(terms.kind.name.lower(), eta, beta1, beta2, terms.tau_pico / PICO)
+
+
+def optimiser_text(terms: Terms | None) -> str:
+    """The end of a task's summary: its server optimiser after a comma, or nothing."""
+    optimiser = optimiser_of(terms)
+    return "" if optimiser is None else f", {server_optimiser(optimiser)}"
 
 
 def choice_name(name: str) -> str:

@@ -65,8 +65,6 @@ from bflnode.node.workers.jobs import (
     UnsettledJob,
     UpdateMatrixJob,
 )
-from bflnode.node.workers.optimiser_jobs import server_optimiser
-from bflnode.node.workers.sum_jobs import max_state_bytes, sum_files, sum_task
 from bflnode.storage.blob_files import FileBytes, StagedBlob, stage
 
 from .job_planning import (
@@ -75,9 +73,11 @@ from .job_planning import (
     aggregate_job,
     needs_bases,
     needs_probe,
+    server_optimiser,
     triangle_among,
     without_unsettled,
 )
+from .sum_planning import max_state_bytes, sum_files, sum_task
 
 INVALID_UPDATE = (InvalidWeights, SpoiltSumError)
 """The errors with which an `UpdateCheck` rejects a file."""
@@ -478,7 +478,7 @@ class SumScheme(RoundScheme):
         super().__init__(specification, blobs)
         assert terms.sums is not None, "the task sums vectors"
         self._terms, self._sums = terms, terms.sums
-        self.method_files = sum_files(terms)
+        self.method_files = sum_files(specification, terms)
         self.max_file_bytes += max_state_bytes(terms.sums)
 
     def update_check(self) -> UpdateCheck:

@@ -18,10 +18,9 @@ from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.declared import declared_settings
 from bflnode.node.tasks.publish import draft_recipe
 from bflnode.node.tasks.task_file import parse_settings
-from bflnode.node.workers.aggregation.job_planning import rule_settings
+from bflnode.node.workers.aggregation.job_planning import rule_settings, server_optimiser
 from bflnode.node.workers.handlers import run_job
 from bflnode.node.workers.jobs import AggregateJob, OptimiserStep
-from bflnode.node.workers.optimiser_jobs import server_optimiser
 from tests.fl.recipes.test_flower import IMPORTS, PYTHON, app, pytestmark  # noqa: F401
 
 APP = """

@@ -27,7 +27,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.differencing import with_overlaps
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.ledger import Approval, Event
-from bflnode.node.workers.sum_jobs import sum_task
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import ORDER, TERMS
 

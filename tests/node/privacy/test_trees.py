@@ -21,7 +21,7 @@ from bflnode.node.owner.query import task_query
 from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.ledger import Approval, Event
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.workers.sum_jobs import sum_task
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 
 from .consortium import Consortium, colon_rows
 from .test_differencing import DICTIONARY, DONE, EVERYONE, OLDER

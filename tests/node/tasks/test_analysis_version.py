@@ -12,7 +12,7 @@ from bflnode.fl.engines import stages_of, update_bytes
 from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
-from bflnode.node.workers.sum_jobs import sum_task
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 from tests.fl.analyses.sites import Study, patients
 
 SCHEMA = Study(*patients()).schema

@@ -22,7 +22,7 @@ from bflnode.node.tasks.entry_points import PUBLISHED
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.node.testnets.trial_task import read_trial
-from bflnode.node.workers.sum_jobs import sum_task
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 from tests.node.command_line import complaint, run
 from tests.node.tasks.test_sums import NUMERIC, SCHEMA, drafted, table
 

@@ -17,7 +17,7 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings, read_order
 from bflnode.node.testnets.folder import load_testnet
-from bflnode.node.workers.sum_jobs import sum_task
+from bflnode.node.workers.aggregation.sum_planning import sum_task
 from bflnode.storage.blob_store import BlobStore
 from tests.fl.formulas.tables import DICTIONARY, FOLDER
 from tests.node.command_line import run

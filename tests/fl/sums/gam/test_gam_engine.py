@@ -27,7 +27,7 @@ from bflnode.fl.sums.ring import LIMIT, SpoiltSumError, Total
 from bflnode.fl.sums.scoring import evaluate_linear
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tensors.weights import parse, serialize
-from bflnode.node.workers.sum_jobs import max_state_bytes
+from bflnode.node.workers.aggregation.sum_planning import max_state_bytes
 from tests.fl.sums.gam.tables import COLUMNS, engine_of, fitted, loss, mean_risks, sample, schema_of, task_of
 from tests.fl.sums.linear_data import sites_of
 

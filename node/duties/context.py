@@ -1,4 +1,4 @@
-"""What the duties of learning rounds are done with, and what all of them need: own data, salts, and files of blobs."""
+"""The dependencies of duty handlers, and their base class: access to local data, salts and blob files."""
 
 import re
 import time
@@ -49,7 +49,7 @@ _SCRATCH_NAME = re.compile(r"\w+-(?P<task>[0-9a-f]{32})-(?P<number>\d+)-\d+\.saf
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DutyContext:
-    """What the work is done with."""
+    """The node's stores, workers, settings and chain access, shared by all duty handlers."""
 
     chain_id: ChainId
     key: AccountKey
@@ -125,10 +125,10 @@ async def read_local_data(
 
 
 class DutyHandler:
-    """Work on an account's duties.
+    """Base class of the handlers of an account's duties.
 
     Attributes:
-        data: what it trains on.
+        data: the files of the site's datasets.
     """
 
     def __init__(self, tools: DutyContext) -> None:

@@ -1,8 +1,8 @@
-"""What this node measures beside the protocol: a model trained on its own data alone, and accuracy on the global test.
+"""Trains the local-only baseline and measures accuracy on the global test set. Neither is part of the protocol.
 
-The local-only baseline is a site's ordinary round, started from its own last model, with a longer first round. It runs
-in a trainer process of its own, when `baseline_schedule` allows. A restart drops no round, and neither does a failure
-that the owner can repair: it postpones the baseline.
+The baseline repeats a site's ordinary round from its own last model, with a longer first round. It runs in a separate
+worker process, when `baseline_schedule` allows. A restart drops no round. Neither does a failure that the owner can
+repair, which postpones the baseline.
 
 data/rounds/control-TASK.ROUND.ATTEMPT.*   the model and the moving average after a round, until the next has finished
 """

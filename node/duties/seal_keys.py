@@ -1,8 +1,6 @@
-"""What the node of a requester keeps and owes: the keys of its sealed validation sets.
+"""Stores the keys of a requester's sealed validation sets, and reveals them. `tasks.publish` builds the task.
 
-    HOME/data/seals/<seal>.key    the key whose hash a task's terms have; see `sealing`
-
-What belongs here: these keys. How a task is ordered is in `tasks.publish`.
+HOME/data/seals/<seal>.key    the key whose hash is in a task's terms; see `sealing`
 """
 
 from contextlib import suppress

@@ -1,9 +1,8 @@
-"""How a task's models are valued: losses of coalitions, by the computing centre and once more by each judge.
+"""The duties `ValueModels` and `JudgeLosses`: the validation losses of coalitions, for approximate Shapley values.
 
-All of it takes the opened validation set, and for each valued learning round what its clients received and sent. The
-trainer computes losses in short jobs, so that it is soon free for learning rounds that run meanwhile.
-
-What belongs here: the duties `ValueModels` and `JudgeLosses`. The jobs are in `workers.aggregation.coalitions`.
+The computing centre computes the losses, and each judge recomputes them. Both need the unsealed validation set, and the
+models that clients received and sent in each evaluated round. The jobs, from `workers.aggregation.coalitions`, are
+short, so that the worker is soon free for concurrent learning rounds.
 """
 
 import logging
@@ -54,7 +53,7 @@ TASKS_REMEMBERED = 4
 
 
 class ShapleyEvaluator:
-    """Computes and judges losses for one account."""
+    """Computes coalition losses as a computing centre, and verifies them as a judge."""
 
     def __init__(self, tools: DutyContext) -> None:
         self._tools = tools

@@ -1,4 +1,4 @@
-"""Gives duties the definition of their task: its `TaskModel`, its method on sums, and its approved recipe."""
+"""Fetches a task's definition for duty handlers: its `TaskModel`, its method on sums, and its approved recipe."""
 
 from dataclasses import dataclass, replace
 from functools import partial

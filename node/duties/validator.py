@@ -91,7 +91,7 @@ MAX_SAMPLES_BYTES = 256 * 1024 * 1024
 
 
 class ValidatorDuties(DutyHandler):
-    """Does what an account owes as a member of the committee, and as an aggregator."""
+    """Handles an account's duties as a committee member and as an aggregator."""
 
     def __init__(self, tools: DutyContext) -> None:
         super().__init__(tools)

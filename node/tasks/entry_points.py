@@ -1,7 +1,6 @@
-"""The differences between the entry points that create tasks, as data. `assembly` applies them.
+"""The defaults and restrictions of each entry point that creates tasks. `assembly` applies them.
 
-"Defaults by entry point" in docs/reference/task-file.md is generated from here: after a change, run
-`make docs`.
+After a change, run `make docs`, which generates "Defaults by entry point" in docs/reference/task-file.md.
 """
 
 from collections.abc import Mapping
@@ -21,17 +20,17 @@ REGISTRATION_S = 120
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EntryPoint:
-    """An entry point that creates tasks.
+    """A way to create tasks, such as `task publish` or a testnet.
 
     Attributes:
-        name: in the reference.
-        defaults: by dotted key; they replace those of a task file.
-        computed: for the reference, the defaults that the entry point computes from its data or members.
-        deadlines: of a round, where neither the settings nor the model need longer ones.
+        name: its name in the reference.
+        defaults: the defaults that replace a task file's, by dotted key.
+        computed: for the reference, the defaults that it computes from its data or members.
+        deadlines: a round's deadlines, unless the settings or the model need longer ones.
         valuation_deadlines: fields of `Terms` that replace the usual deadlines of contribution evaluation.
         sizes_deadlines: whether deadlines grow with the model.
         validators: the number of validators, to each of which a client uploads; 0 if unknown.
-        omits_default_terms: whether a task with only default terms gets none.
+        omits_default_terms: whether `Terms` is omitted if it has only defaults.
         unsupported: the settings that it refuses.
         required: the settings that it needs because it cannot supply them, checked after all other conflicts.
         tolerated: the settings that only give a warning if they have no effect.

@@ -1,9 +1,8 @@
-"""A node's side of its trainer process: starts it with the first job, queues jobs, kills and restarts it.
+"""Supervises a worker process from the node: starts it with the first job, queues jobs, kills and restarts it.
 
-The process is expendable. A job that is cancelled kills it, a crash fails one job, and the next job gets a fresh one;
-a GPU error replaces it too, and the job runs again (see `gpus`). Nothing is lost, since jobs read and write files
-that appear whole or not at all.
-How processes are started is passed in: `start.start_worker` forks from a testnet's launcher or spawns.
+The process is disposable, because jobs write their files atomically. Cancelling a job kills it, a crash fails one job,
+and the next job gets a new process. After a GPU error it is replaced too, and the job is retried (see `gpus`). The
+caller supplies the function that starts a process; see `start.worker_starter`.
 """
 
 import logging
@@ -70,7 +69,7 @@ _log = logging.getLogger(__name__)
 
 
 class WorkerError(Exception):
-    """The trainer process couldn't be started or ended in the middle of a job. The next job starts a fresh one."""
+    """The worker process could not start, or died during a job. The next job starts a new one."""
 
 
 class JobError(WorkerError):
@@ -122,14 +121,14 @@ Answer = TypeVar("Answer", bound=Result)
 
 @dataclass(frozen=True, slots=True)
 class WorkerStatus:
-    """What a trainer is doing, for status pages.
+    """A worker's current activity, for status pages.
 
     Attributes:
-        job: name of the job at hand, None when idle.
-        fraction: how far it is, in [0, 1].
-        note: the same in words.
-        waiting: number of jobs queued behind it.
-        process_id: of the worker, None when there is none.
+        job: the name of the running job; None when idle.
+        fraction: the job's progress, in [0, 1].
+        note: the progress in words.
+        waiting: the number of queued jobs.
+        process_id: the worker's process id; None if it has no process.
         device_setting: `training.device`.
         device: see `Gpus.device`.
         device_reason: see `Gpus.reason`.
@@ -174,7 +173,7 @@ class JobRunner(ABC):
 
         Raises:
             JobError: the job's input is at fault, or too large.
-            TrainerError: the process couldn't be started, or crashed during the job.
+            WorkerError: the process couldn't be started, or crashed during the job.
         """
         return cast(Answer, await self._execute(job, on_progress))
 
@@ -194,7 +193,7 @@ class JobRunner(ABC):
 
 
 class WorkerHandle(JobRunner):
-    """Runs jobs in one worker process, one at a time, in the order in which they were asked for."""
+    """Runs jobs in one worker process, one at a time, first in, first out."""
 
     def __init__(
         self,
@@ -447,7 +446,7 @@ def _recipe_of(job: Job) -> RecipeRun | None:
 def make_worker(
     run_directory: Path, start: StartWorker, stack: AsyncExitStack, gpus: Gpus | None = None
 ) -> WorkerHandle:
-    """A trainer whose socket and log are in `run_directory`; its process ends with the stack.
+    """A worker whose socket and log are in `run_directory`; its process ends when the stack closes.
 
     Raises:
         OSError: the directory can't be written.

@@ -1,7 +1,7 @@
-"""What a trainer process does for each kind of job: read files, call `bflnode.fl`, write files.
+"""The worker's handler for each kind of job: it reads files, calls `bflnode.fl`, and writes files.
 
-torch is imported by the first job that needs it; aggregation and initial weights don't. What is wrong with a job's
-input is a ValueError or OSError whose message names the file. The process around it is `main`.
+torch is imported by the first job that needs it; aggregation and initial weights do not. Invalid input raises a
+`ValueError` or `OSError` that names the file. `main` has the process's loop.
 """
 
 import secrets

@@ -1,6 +1,6 @@
-"""What a node and its trainer process tell each other: jobs, progress, results and failures.
+"""The messages between a node and its worker process: jobs, progress, results and failures.
 
-The node listens on a Unix-domain socket, the worker connects and says `Hello`. Then, one job at a time:
+The node listens on a Unix-domain socket, and the worker connects and sends `Hello`. Then, one job at a time:
 
 ```
 node                         worker
@@ -9,10 +9,9 @@ node                         worker
  |<---- JobDone | JobRefused --|   exactly one
 ```
 
-Models, shards and probes are files and are named by absolute path. Output files appear whole or not at all.
-A client's model may be a compressed update, if the job also names its base model.
-A job's `architecture_id` and `manifest` (the file's content) define its `TaskModel`.
-Here are the messages alone; `main` runs jobs, `handle` is the node's side.
+Models, shards and probes are passed as absolute paths, and output files are written atomically. A client's model may be
+a compressed update, if the job also names its base model. A job's `architecture_id` and `manifest` (the file's content)
+define its `TaskModel`. `main` runs the jobs, and `handle` is the node's side.
 """
 
 from dataclasses import dataclass, field

@@ -1,8 +1,8 @@
-"""The trainer process: `python -m bflnode.node.workers.main SOCKET`, started by a node and gone when the node is.
+"""The worker process, which a node starts as `python -m bflnode.node.workers.main SOCKET`.
 
-It runs one job at a time and is the only process of a node that imports torch, and only once a job needs it. A thread
-watches the socket, so that the worker ends at once when the node does, however deep in a job it is: no orphans.
-What jobs do is in `handlers`, what is said on the socket in `jobs`, the node's side in `handle`.
+It runs one job at a time. No other process of a node imports torch, and this one only once a job needs it. A thread
+watches the socket, so that the worker exits with the node, even during a job, and leaves no orphan. `handlers` has the
+job handlers, `jobs` the messages, and `handle` the node's side.
 """
 
 import argparse

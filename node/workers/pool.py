@@ -93,14 +93,14 @@ class _FrozenWeights:
 
 
 class WorkerPool(JobRunner):
-    """The trainers of a node.
+    """A node's pool of worker processes.
 
     Args:
-        run_directory: has the first trainer's socket and log. Those of the others are in `worker-N` below it.
+        run_directory: holds the first worker's socket and log. Those of the others are in `worker-N` below it.
         start: starts a process.
-        stack: ends all processes.
-        parallel_jobs: the limit of each lane.
-        gpus: shared with the node's other trainers.
+        stack: ends all processes when it closes.
+        parallel_jobs: the maximum of concurrent jobs in each lane.
+        gpus: the GPUs, shared with the node's other workers.
 
     Attributes:
         needs_warm_up: the process that had imported torch may have been stopped.

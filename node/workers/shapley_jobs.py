@@ -1,4 +1,4 @@
-"""The worker's job of contribution evaluation: the validation losses of coalitions' models."""
+"""Runs the job of contribution evaluation: the validation losses of coalitions, for approximate Shapley values."""
 
 from pathlib import Path
 from time import monotonic

@@ -1,4 +1,4 @@
-"""Starting a trainer process: forked from the testnet's launcher where there is one, else as a program of its own.
+"""Starts a worker process: forks it from a testnet's launcher if there is one, and otherwise spawns it.
 
 A fork shares torch with its siblings and is ready at once; see `launcher`. `handle` decides when to start and kill.
 """

@@ -1,11 +1,11 @@
-"""What is wrong with a running node: the cause, whose it is, what to do, and when it goes on by itself.
+"""Diagnoses a running node. A finding gives the cause, who is responsible, the remedy, and when it clears by itself.
 
-Pure: facts in, findings out. `health`, `/readyz`, the doctor, `status` and the log all say these, so a sentence is
-written here once. `monitor` looks for the facts. No finding is no promise: it is what this node can
-know, which is why a text names what it was concluded from.
+These are pure functions of a `HealthSnapshot`, which `monitor` collects. `health`, `/readyz`, `doctor`, `status` and
+the log share their messages. A node has only a local view, so each message names its evidence, and the absence of
+findings guarantees nothing.
 
-A chain stands still when its next block is late. One is due when a transaction waits, a deadline has passed or the
-heartbeat is over; until then no block is as it should be, provided that a quorum of validators is reachable.
+A chain has halted when its next block is overdue. A block is due when a transaction is pending, a deadline has passed
+or the heartbeat interval is over. Until then an idle chain is healthy, if a quorum of validators is reachable.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -147,27 +147,27 @@ class Voter:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthSnapshot:
-    """What a running node knows of itself and of the others.
+    """A running node's view of itself and of the other validators.
 
     Attributes:
-        height: of its last block.
+        height: the height of its last block.
         now_ms: this machine's clock, since the epoch.
-        date_ahead_ms: how far the date of the last block is ahead of this machine's clock; below zero as a rule.
-        tolerance_ms: how far clocks may differ on this chain.
-        late_s: how long the next block has been due; 0 where none is.
+        date_ahead_ms: the last block's timestamp minus this machine's clock; usually negative.
+        tolerance_ms: the clock skew that this chain tolerates.
+        late_s: how long the next block has been due; 0 if none is due.
         patience_s: how long a block may take.
-        round: of agreement on the next block.
-        stake: this node's own, 0 where it is no validator.
+        round: the consensus round of the next block.
+        stake: this node's stake; 0 if it is not a validator.
         others: all other validators.
-        silence: why this node's key casts no vote; None if it does, or is no validator's.
-        silent_s: for how long that has been so.
-        signer: why the signer that has this node's key doesn't answer, and what to do; None while it does.
-        peers: how many are connected.
+        silence: why this node's key does not vote; None if it votes, or is not a validator's.
+        silent_s: how long the key has not voted.
+        signer: why the remote signer does not respond, and the remedy; None while it responds.
+        peers: the number of connected peers.
         bans: the peers and addresses that this node bans.
-        is_syncing: whether peers have blocks that this node still fetches.
-        missing_blocks: why it can't fetch them; None while it can.
-        shortage: why a model could not be stored; None while there is room.
-        free_bytes: of the disk.
+        is_syncing: whether this node is still fetching blocks from peers.
+        missing_blocks: why it cannot fetch them; None while it can.
+        shortage: why a model could not be stored; None while there is space.
+        free_bytes: the free disk space.
         is_testnet: whether the chain is a testnet's, whose validators start and stop together.
     """
 

@@ -1,7 +1,6 @@
-"""Looks at a running node, now and again, and says once when something begins to be wrong and once when it ends.
+"""Checks a running node's health periodically, and logs each problem once when it begins and once when it ends.
 
-What belongs here: collecting the facts, some of which only show over time, and the lines in the log. What follows from
-the facts is in `findings` and `duty_health`.
+This module collects the observations, some of which need a history. `findings` and `duty_health` diagnose them.
 """
 
 import logging
@@ -141,7 +140,7 @@ class MonitoredNode(Protocol):
 
 
 class HealthMonitor:
-    """Looks at one node."""
+    """Monitors the health of one node."""
 
     def __init__(self, node: MonitoredNode) -> None:
         self._node = node

@@ -1,6 +1,6 @@
-"""The valuing of a task's models as jobs for a trainer process: what computing centres, judges and verifiers ask for.
+"""Builds the worker jobs of contribution evaluation, for computing centres, judges and verifiers.
 
-Which losses there are is said in `consensus.economy.shapley`, how one is computed in `fl.aggregate.coalitions`.
+`consensus.economy.shapley` chooses the coalitions, and `fl.aggregate.coalitions` computes the loss of each.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

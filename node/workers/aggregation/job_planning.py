@@ -1,6 +1,6 @@
-"""A learning round's aggregation as a job for a trainer process: what aggregators, committees and verifiers ask for.
+"""Builds the worker job that aggregates a learning round, for aggregators, committees and verifiers.
 
-How the job is done is `fl.aggregate.strategies`' business. Light to import: the command line names rules.
+`fl.aggregate.strategies` does the computation. Imports stay light, because commands name strategies and optimisers.
 """
 
 from collections.abc import Sequence

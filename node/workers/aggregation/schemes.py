@@ -1,6 +1,6 @@
-"""Recomputes a learning round, in the same way for validators, the audit and experiments.
+"""Computes and verifies a round's aggregation, in the same way for validators, the audit and experiments.
 
-A `RoundScheme` checks a revealed file, plans the jobs of the aggregation, and compares a claim with their results. It
+A `RoundScheme` validates a revealed update, plans the aggregation jobs, and compares a claim with their results. It
 neither fetches files nor runs jobs: `duties.validator` adds peers and deadlines, `audit.reexecution` fault reports, and
 `experiments.aggregation` a run's folder.
 """

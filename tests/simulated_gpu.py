@@ -53,7 +53,7 @@ class Machine:
             yield gpu
 
     async def start_worker(self, socket: Path, log: Path) -> ForkedWorker:
-        """A `StartWorker` for trainer processes on this machine."""
+        """A `StartWorker` for worker processes on this machine."""
         arguments = (str(self.folder), str(self.count), str(socket))
         request = StartProcess("worker", "tests.simulated_gpu:run_worker", arguments, str(log))
         return ForkedWorker(await trio.to_thread.run_sync(lambda: fork_server().client.start(request)))

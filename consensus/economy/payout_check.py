@@ -33,7 +33,7 @@ class PayoutMismatch(NamedTuple):
     stated: int | None
 
 
-def first_wrong(due: Numbers, stated: Numbers) -> PayoutMismatch | None:
+def first_mismatch(due: Numbers, stated: Numbers) -> PayoutMismatch | None:
     """The first number that is due and stated otherwise."""
     return next(
         (PayoutMismatch(name, value, stated.get(name)) for name, value in due.items() if stated.get(name) != value),

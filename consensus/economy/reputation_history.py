@@ -13,7 +13,7 @@ from bflnode.consensus.state.tables import all_tasks
 from bflnode.consensus.state.task_tables import OPEN_TASKS, SHAPLEY_VALUES, VALUATIONS, ReputationEntry
 from bflnode.consensus.state.tree import StateReader
 
-from .reputation import NEW, TaskConduct, advanced, earned, entry_after, entry_at, shown_by
+from .reputation import NEW, TaskConduct, advanced, earned, entry_after, entry_at, task_conduct
 from .scheduling import ENDED
 
 
@@ -44,7 +44,7 @@ def noted_tasks(reader: StateReader, requester: AccountId) -> tuple[NotedTask, .
     ended = sorted(
         (task for task in tasks if task.status in ENDED), key=lambda task: (places.get(task.id, -1), task.number)
     )
-    noted = (NotedTask(task, shown_by(reader, task, stored_shapley_values(reader, task.id))) for task in ended)
+    noted = (NotedTask(task, task_conduct(reader, task, stored_shapley_values(reader, task.id))) for task in ended)
     return tuple(entry for entry in noted if entry.shown)
 
 

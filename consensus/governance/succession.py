@@ -35,7 +35,7 @@ from bflnode.consensus.state.tables import (
     participant_key,
     stake_of,
 )
-from bflnode.consensus.state.task_tables import REPUTATIONS, REQUESTERS, book_key
+from bflnode.consensus.state.task_tables import REPUTATIONS, REQUESTERS, reputation_key
 from bflnode.consensus.state.workspace import Workspace
 from bflnode.consensus.validators.staking import refresh_validators, set_stake
 
@@ -102,7 +102,9 @@ def _move_reputation(work: Workspace, account: AccountId, heir: AccountId) -> No
         parties = AccountId(key[: len(account)]), AccountId(key[len(account) :])
         if account in parties:
             REPUTATIONS.delete(work.view, key)
-            REPUTATIONS.put(work.view, book_key(*(heir if party == account else party for party in parties)), entry)
+            REPUTATIONS.put(
+                work.view, reputation_key(*(heir if party == account else party for party in parties)), entry
+            )
     if (requester := REQUESTERS.get(work.view, account)) is not None:
         REQUESTERS.delete(work.view, account)
         REQUESTERS.put(work.view, heir, requester)

@@ -196,6 +196,6 @@ VALUATIONS = Table(b"valuation/", ShapleyEvaluation)
 SHAPLEY_VALUES = Table(b"worth/", ShapleyValue)
 
 
-def book_key(requester: AccountId, account: AccountId) -> bytes:
+def reputation_key(requester: AccountId, account: AccountId) -> bytes:
     """Key of an entry in REPUTATIONS; a requester's are under its key, in order of account."""
     return requester + account

@@ -12,7 +12,7 @@ from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.checks.rules import check_row_rules
 from bflnode.fl.tables.schemas.labels import SEPARATOR, LabelRules, ReadLabels, read_labels
-from bflnode.fl.tables.schemas.mapping import NO_UNIT, NOTHING_ANSWERED, ColumnMapping
+from bflnode.fl.tables.schemas.mapping import EMPTY_MAPPING, NO_UNIT, ColumnMapping
 from bflnode.fl.tables.schemas.persons import find_unit
 from bflnode.fl.tables.schemas.stored_mapping import StoredMapping
 from bflnode.fl.tables.schemas.translation import left_out_rows
@@ -88,7 +88,7 @@ def place_by_table(
     names: Sequence[PurePosixPath],
     options: LabelOptions,
     notes: list[str],
-    mapping: ColumnMapping = NOTHING_ANSWERED,
+    mapping: ColumnMapping = EMPTY_MAPPING,
 ) -> tuple[dict[PurePosixPath, Placement], str]:
     """Return the placement of each image that has a label, and the name of the patient column.
 

@@ -27,7 +27,7 @@ _NO_GPU = re.compile(r"not compiled with CUDA|no NVIDIA driver|No CUDA GPUs")
 
 
 @contextmanager
-def trial_device(installation: Installation) -> Iterator[str]:
+def check_device(installation: Installation) -> Iterator[str]:
     """The device for a trial that may use a GPU.
 
     Without one, that is "cpu", so the trial shares the process that describes the model. Otherwise it needs its own,

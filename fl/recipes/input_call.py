@@ -11,7 +11,7 @@ from .installation import RecipeConfig
 from .learner import RecipeLearner
 from .runner.channel import Arrays, Failure, Fault
 
-_INPUT_TRIAL = "bflnode.fl.train.input_check"
+_INPUT_CHECK = "bflnode.fl.train.input_check"
 """Runs in the recipe's process. It is not imported here, because the node may have no torch."""
 
 
@@ -43,7 +43,7 @@ def find_inputs(learner: RecipeLearner, data: Path, config: RecipeConfig, *, is_
         samples = response.get("samples")
         return FoundInputs(record, samples if type(samples) is int else None, response.get("has_probabilities") is True)
 
-    function = f"{_INPUT_TRIAL}:{'record_loop' if learner.spec.module is None else 'record_module'}"
+    function = f"{_INPUT_CHECK}:{'record_loop' if learner.spec.module is None else 'record_module'}"
     arguments = {"loads_data": module.loads_data, "is_public": is_public}
     return call(
         learner.installation, Request("record_inputs", data, config, function=function, arguments=arguments), parse

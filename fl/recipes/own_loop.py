@@ -14,7 +14,7 @@ from .learner import MAX_SAMPLES, RecipeLearner, defined_metrics
 from .runner.channel import Arrays
 from .state import baseline_state
 
-LOOP_TRIAL = "bflnode.fl.train.loop_check"
+LOOP_CHECK = "bflnode.fl.train.loop_check"
 """Runs in the recipe's process. It is not imported here, because the node may have no torch."""
 
 
@@ -43,7 +43,7 @@ def try_loop(learner: RecipeLearner, tensors: Tensors, data: Path, config: Recip
         metrics = defined_metrics(response) if "metrics" in response else None
         return LoopTrial(response["has_changed"] is True, frozenset(response["used_fields"]), metrics)
 
-    request = Request("train", data, config, tensors, function=f"{LOOP_TRIAL}:try_round")
+    request = Request("train", data, config, tensors, function=f"{LOOP_CHECK}:try_round")
     return call(learner.installation, request, parse)
 
 

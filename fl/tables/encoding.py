@@ -8,7 +8,7 @@ from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, LabelledData
 from .checks.changes import MADE_MISSING, REPEATED, UNLISTED, is_repeated, value_changes
 from .checks.parsing import ensure_parsed
 from .schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
-from .schemas.mapping import NOTHING_ANSWERED, ColumnMapping
+from .schemas.mapping import EMPTY_MAPPING, ColumnMapping
 from .schemas.schema import Schema
 from .schemas.translation import NOTHING, translated, translated_labels
 from .values.table import Table
@@ -24,7 +24,7 @@ MAX_INPUT = float(np.finfo(np.float32).max)
 """Inputs saturate here whatever a schema's `clip` is. An overflow would let one row make a site refuse a task."""
 
 
-def encoded(table: Table, schema: Schema, mapping: ColumnMapping = NOTHING_ANSWERED) -> LabelledData:
+def encoded(table: Table, schema: Schema, mapping: ColumnMapping = EMPTY_MAPPING) -> LabelledData:
     """The rows that have a usable target, as samples to learn from. A data dictionary gives all rows and no inputs.
 
     Raises:
@@ -63,7 +63,7 @@ def encoded(table: Table, schema: Schema, mapping: ColumnMapping = NOTHING_ANSWE
     return LabelledData(inputs, labels, schema.class_names, units=units, targets=targets, exact=exact, changes=changes)
 
 
-def encoded_inputs(table: Table, schema: Schema, mapping: ColumnMapping = NOTHING_ANSWERED) -> NDArray[np.float32]:
+def encoded_inputs(table: Table, schema: Schema, mapping: ColumnMapping = EMPTY_MAPPING) -> NDArray[np.float32]:
     """All rows, (rows, 1, 1, features), to predict from; the target isn't needed.
 
     Raises:

@@ -22,7 +22,7 @@ from .draft.drafting import MAX_CODES, drafted, drafted_column, drafted_outcome,
 from .draft.semantics import is_record_identifier, with_limits
 from .schemas.columns import NumberColumn, SchemaColumn, comparable
 from .schemas.findings import rows_text
-from .schemas.mapping import NOTHING_ANSWERED, ColumnMapping, mapping_beside
+from .schemas.mapping import EMPTY_MAPPING, ColumnMapping, mapping_beside
 from .schemas.persons import likely_persons
 from .schemas.schema import Schema
 from .schemas.schema_text import toml_key
@@ -95,7 +95,7 @@ def common_schema(
     )
     numeric_target, time = (_usual_outcome(column, largest) for column in (schema.numeric_target, schema.time))
     schema = replace(schema, columns=tuple(usual), numeric_target=numeric_target, time=time)
-    hinted = with_hints(schema, ensure_parsed(largest, schema, NOTHING_ANSWERED))
+    hinted = with_hints(schema, ensure_parsed(largest, schema, EMPTY_MAPPING))
     for table in tables:
         _warn_of_other_codes(table, hinted, shares_file=sum(one.path == table.path for one in tables) > 1)
     return hinted if keeps_hints else schema

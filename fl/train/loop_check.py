@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.tensors.weights import Tensors
 
-TRIAL_SAMPLES = 64
+CHECK_SAMPLES = 64
 """The least number of samples. A trial also takes at least two of the task's batches."""
 
 
@@ -55,7 +55,7 @@ def try_round(site: LoopSite, tensors: Tensors) -> tuple[dict[str, Any], Tensors
     config = _watched(site.config, used_fields)
     report: dict[str, Any] = {}
     with suppress(Exception):  # a loop may need all of its samples; the next call then reports any real failure
-        report = _round(site, tensors, config, max(TRIAL_SAMPLES, 2 * site.config.batch_size))
+        report = _round(site, tensors, config, max(CHECK_SAMPLES, 2 * site.config.batch_size))
     if not report.get("has_changed"):
         try:
             report = _round(site, tensors, config, 0)

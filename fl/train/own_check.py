@@ -1,6 +1,6 @@
 """The check before publication for a user's model: a dry run on a few training samples. Importing this imports torch.
 
-`Trial` infers the parts of a model's description that depend on the data. `try_training` then takes real training
+`ModelCheck` infers the parts of a model's description that depend on the data. `try_training` then takes real training
 steps, so that a task is refused before any payment if sites would refuse it.
 """
 
@@ -38,9 +38,9 @@ from .own_classes import with_class_names, with_model_labels
 from .own_data import LazyInputs, as_dataset, imported_data, unlabelled_data
 from .own_site import OwnSite, Response
 
-TRIAL_SAMPLES = 8
+CHECK_SAMPLES = 8
 
-TRIAL_STEPS = 3
+CHECK_STEPS = 3
 """A mask may alternate, and a moving average may change only in the second step."""
 
 PLANNED_EPOCHS = 100
@@ -112,7 +112,7 @@ def tried_network(network: OwnNetwork, data: LabelledData, device: str, warn: Wa
         if network.head is not None:
             network = network.checked(inputs := data.inputs[:2], device)
         else:
-            batch = _trial_batch(data, device)
+            batch = _check_batch(data, device)
             network = network.checked(inputs := batch[0], device, batch[1])
             module = network.build().to(device).eval()
             loss, is_inside = partial(hooks.objective, module, *batch), MODEL_LOSS in hooks.names
@@ -128,7 +128,7 @@ def tried_network(network: OwnNetwork, data: LabelledData, device: str, warn: Wa
     return replace(network, input_shape=cast(Any, ())) if is_tree else network
 
 
-class Trial:
+class ModelCheck:
     """A recipe that no task describes yet, with the requester's dataset if there is one. Raises `OwnModelError`.
 
     Attributes:
@@ -197,7 +197,7 @@ class Trial:
             return []
         train = samples.splits["train"]
         data = train if isinstance(train, LabelledData) else unlabelled_data(train, replace(form, is_whole=False))
-        inputs, targets = _trial_batch(data, "cpu")
+        inputs, targets = _check_batch(data, "cpu")
         reshaped = [inputs.reshape(-1, *samples.sample_shape)] if samples.sample_shape else []
         return [(one, targets) for one in (*reshaped, inputs)]
 
@@ -238,10 +238,10 @@ def batch_loss(
     code: Any, path: Path, tensors: Tensors | None = None, settings: Mapping[str, object] | None = None
 ) -> tuple[float, Tensors]:
     """The seeded training loss of a recipe or of live code on one batch, and the weights; raises `OwnModelError`."""
-    trial = Trial(code, settings, path, lambda _: None)
-    trial.describe(device := live_device())
-    tensors = tensors or trial.network.initial_tensors(0)
-    return _training_loss(trial.network, tensors, trial.data(), device), tensors
+    check = ModelCheck(code, settings, path, lambda _: None)
+    check.describe(device := live_device())
+    tensors = tensors or check.network.initial_tensors(0)
+    return _training_loss(check.network, tensors, check.data(), device), tensors
 
 
 def site_batch_loss(site: OwnSite, tensors: Tensors) -> Response:
@@ -256,9 +256,9 @@ def _training_loss(network: OwnNetwork, tensors: Tensors, data: LabelledData, de
     return _loss(replace(network, is_channels_last=False).with_tensors(tensors).train(), data, device)
 
 
-def _trial_batch(data: LabelledData, device: str, size: int = 0) -> tuple[Tree, Tree]:
+def _check_batch(data: LabelledData, device: str, size: int = 0) -> tuple[Tree, Tree]:
     """Samples from all over the data, which may be sorted by class; one sample, if their shapes differ."""
-    size = min(len(data), size or current_batching().batch_size or TRIAL_SAMPLES, TRIAL_SAMPLES)
+    size = min(len(data), size or current_batching().batch_size or CHECK_SAMPLES, CHECK_SAMPLES)
     chosen = np.linspace(0, len(data) - 1, size).astype(np.int64)
     try:
         (batch,) = load_batches(data, [chosen], torch.device(device))
@@ -269,7 +269,7 @@ def _trial_batch(data: LabelledData, device: str, size: int = 0) -> tuple[Tree, 
 
 def _loss(module: OwnClassifier, data: LabelledData, device: str) -> float:
     with seeded(0), torch.no_grad():
-        inputs, targets = _trial_batch(data, device, TRIAL_SAMPLES)
+        inputs, targets = _check_batch(data, device, CHECK_SAMPLES)
     with seeded(0), torch.no_grad():
         targets = targets if module.own_objective else targets.flatten().long()
         return cross_entropy(module.to(device), inputs, targets).item()
@@ -339,12 +339,12 @@ def _loaded(site: OwnSite, split: str) -> LabelledData | None:
 
 
 def _take_steps(site: OwnSite, module: OwnClassifier, data: LabelledData) -> None:
-    """A site's own loop, until `TRIAL_STEPS` batches are done."""
+    """A site's own loop, until `CHECK_STEPS` batches are done."""
     masks, steps = _MaskWatch(module), 0
 
     def objective(learner: nn.Module, inputs: Tree, targets: Tree) -> torch.Tensor:
         nonlocal steps
-        if steps == TRIAL_STEPS:
+        if steps == CHECK_STEPS:
             raise _Finished
         loss = cross_entropy(learner, inputs, targets)
         steps += 1
@@ -378,8 +378,8 @@ def _take_steps(site: OwnSite, module: OwnClassifier, data: LabelledData) -> Non
 
 def _batch_size(samples: int, wanted: int) -> int:
     """A size with which no step gets a remainder, such as a single sample, that the task's own size might not give."""
-    size = min(wanted, TRIAL_SAMPLES)
-    return size if samples <= size else max(min(size, samples // TRIAL_STEPS), min(size, 2))
+    size = min(wanted, CHECK_SAMPLES)
+    return size if samples <= size else max(min(size, samples // CHECK_STEPS), min(size, 2))
 
 
 def _evaluated_names(site: OwnSite, module: OwnClassifier) -> set[str] | None:

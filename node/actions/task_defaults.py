@@ -23,7 +23,7 @@ def with_default_schema(home: Home, table: Mapping[str, Any], dataset: str, reme
     """A task's settings with the `default_dictionary` for `dataset`, or else with the `founding_schema`.
 
     Raises:
-        OrderError: there is neither, or the settings need other columns than that schema has.
+        TaskSettingsError: there is neither, or the settings need other columns than that schema has.
     """
     if (schema := founding_schema(home)) is None:
         return {**table, "schema": default_dictionary(home, dataset, remedy)}
@@ -39,7 +39,7 @@ def default_dictionary(home: Home, name: str, remedy: str) -> Schema:
     """The dictionary of the registered table `name`, or of the only table. A home without one uses the network's.
 
     Raises:
-        OrderError: there is none, or several; the message ends with `remedy`.
+        TaskSettingsError: there is none, or several; the message ends with `remedy`.
     """
     store = DatasetStore.of(home)
     tables = store.table_names()
@@ -58,7 +58,7 @@ def founding_schema(home: Home) -> Schema | None:
     """The network's schema, if it has a fixed outcome and the home has no table or dictionary to choose another from.
 
     Raises:
-        OrderError: the network file's schema is invalid.
+        TaskSettingsError: the network file's schema is invalid.
     """
     if DatasetStore.of(home).table_names() or home.dictionary_file.is_file():
         return None

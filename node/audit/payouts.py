@@ -19,7 +19,7 @@ from bflnode.consensus.economy.payout_check import (
     Numbers,
     due_round,
     due_values,
-    first_wrong,
+    first_mismatch,
     stated_round,
     stated_values,
 )
@@ -230,7 +230,7 @@ class _Comparison:
 
 
 def _require(height: int, task: Task, payout: str, due: Numbers, stated: Numbers) -> None:
-    wrong = first_wrong(due, stated)
+    wrong = first_mismatch(due, stated)
     if wrong is not None:
         subject = f"{payout} of task {task.id.hex()[:16]}, {wrong.name}"
         got = NOTHING if wrong.stated is None else str(wrong.stated)

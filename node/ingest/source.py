@@ -114,9 +114,9 @@ def data_requirements(specification: TaskSpecification, terms: Terms | None, man
     except UnknownArchitecture as error:
         raise HomeError(f"task {specification.name}: {error}; a newer version of bflnode may support it") from error
     if model.manifest.module is not None:
-        return learnt_by_module(specification.name, model.manifest.module)
+        return module_requirements(specification.name, model.manifest.module)
     if model.manifest.loop is not None:
-        return learnt_by_loop(specification.name, model.manifest.loop)
+        return loop_requirements(specification.name, model.manifest.loop)
     stated = model.manifest.preprocessing.with_version(input_version(terms))
     if terms is None:
         return DataRequirements(specification.name, model.network, (), preprocessing=stated)
@@ -126,14 +126,14 @@ def data_requirements(specification: TaskSpecification, terms: Terms | None, man
     return DataRequirements(specification.name, model.network, names, terms.schema, blob, preprocessing)
 
 
-def learnt_by_module(task: str, module: ModuleSpec) -> DataRequirements:
+def module_requirements(task: str, module: ModuleSpec) -> DataRequirements:
     """The data requirements of a recipe without `load_data`: those of a built-in network with its shape and classes."""
     return DataRequirements(
         task, _network_like(module.input_shape, module.classes), module.class_names, needs_import=True
     )
 
 
-def learnt_by_loop(task: str, loop: ModuleSpec) -> DataRequirements:
+def loop_requirements(task: str, loop: ModuleSpec) -> DataRequirements:
     """The data requirements of a recipe with its own `train`: none, unless it lacks `load_data`."""
     if loop.loads_data:
         return DataRequirements(task, None, ())
@@ -201,7 +201,7 @@ def load_options(source: DataSource, task: DataRequirements | None) -> datasets.
     )
 
 
-def read_own_data(
+def read_site_data(
     source: DataSource, tasks: Sequence[DataRequirements], tests: Sequence[Path], hint: str, progress: Progress
 ) -> tuple[Shard | None, str | None, tuple[str, ...]]:
     """Read the own data, if any is given, find the task that it fits, and what it calls the task's classes.

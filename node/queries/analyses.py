@@ -19,34 +19,34 @@ from .chain_queries import ChainQueries
 from .task_remarks import split_cautions
 
 
-def analysis(inspector: ChainQueries, task: str = "") -> AnalysisInfo:
+def analysis(queries: ChainQueries, task: str = "") -> AnalysisInfo:
     """The result of an analysis, or how far it is. Raises as `locate_analysis`."""
-    owner, settled = locate_analysis(inspector, task)
-    return with_membership(inspector, owner, stored_analysis(inspector.sources.blobs, owner, settled))
+    owner, settled = locate_analysis(queries, task)
+    return with_membership(queries, owner, stored_analysis(queries.sources.blobs, owner, settled))
 
 
-def with_membership(inspector: ChainQueries, task: Task, found: AnalysisInfo) -> AnalysisInfo:
+def with_membership(queries: ChainQueries, task: Task, found: AnalysisInfo) -> AnalysisInfo:
     """Add what the members' decisions show and a proof does not: names, and a caution about new train/test splits.
 
     Raises:
         InspectionError: the result is not here, and peers do not send it to this node.
     """
-    sources = inspector.sources
+    sources = queries.sources
     if found["status"] == "unavailable":
         state = BlobId(bytes.fromhex(found["state"]))
-        if reason := withholding_reason(sources.history, task, inspector.account_id, state):
+        if reason := withholding_reason(sources.history, task, queries.account_id, state):
             raise InspectionError(f"this node does not get the result of task {task.number}: {reason}")
     if found["status"] == "finished" and (cautions := split_cautions(sources.history, task, sources.home)):
         notes = [*(note("new-split", text) for text in cautions), *found["typed_notes"]]
         found = {**found, "notes": [*cautions, *found["notes"]], "typed_notes": notes}
-    return with_site_names(inspector, found)
+    return with_site_names(queries, found)
 
 
-def with_site_names(inspector: ChainQueries, found: AnalysisInfo) -> AnalysisInfo:
+def with_site_names(queries: ChainQueries, found: AnalysisInfo) -> AnalysisInfo:
     """Add each named member's name to its own estimates, in place. Their labels stay those that a proof gives."""
     compared = [each for one in (found, *found.get("analyses", ())) for each in one.get("per_site", ())]
-    names = {account: name for name, account in inspector.names().items()} if compared else {}
-    heirs = (current_key(inspector.sources.state, parse_account(account)) for account in found["cohort"])
+    names = {account: name for name, account in queries.names().items()} if compared else {}
+    heirs = (current_key(queries.sources.state, parse_account(account)) for account in found["cohort"])
     by_label = {f"site {number}": names.get(account_text(heir)) for number, heir in enumerate(heirs, 1)}
     for estimate in (own for one in compared for own in one["estimates"]):
         if name := by_label.get(estimate["label"]):
@@ -54,13 +54,13 @@ def with_site_names(inspector: ChainQueries, found: AnalysisInfo) -> AnalysisInf
     return found
 
 
-def locate_analysis(inspector: ChainQueries, task: str) -> tuple[Task, SettledRound | None]:
+def locate_analysis(queries: ChainQueries, task: str) -> tuple[Task, SettledRound | None]:
     """A task and its last successful round.
 
     Raises:
         InspectionError: there is no such task, or it is not an analysis.
     """
-    owner, state = inspector.resolve_task(task), inspector.sources.history
+    owner, state = queries.resolve_task(task), queries.sources.history
     if profile_of(owner).has_model:
         raise InspectionError(f"task {owner.specification.name} trains a model: ask for its `result` instead")
     return owner, SETTLED.get(state, settled_key(owner.id, last_successful_round(state, owner)))

@@ -118,25 +118,25 @@ def _target(text: str) -> str:
         raise ParameterError(str(error)) from error
 
 
-def stored_members(inspector: ChainQueries) -> Members:
+def stored_members(queries: ChainQueries) -> Members:
     """The members as a stopped node knows them."""
-    home = inspector.sources.home
-    lines = _member_lines(inspector, {} if home is None else load_sightings(home))
-    validators = current_validators(inspector.sources.state)
+    home = queries.sources.home
+    lines = _member_lines(queries, {} if home is None else load_sightings(home))
+    validators = current_validators(queries.sources.state)
     risk = outage_risk(Topology({one: set(validators.accounts) for one in validators.accounts}), validators)
-    by_power = _halt_clause(risk, _namer(inspector)) or "The voting power tolerates the outage of any one validator"
+    by_power = _halt_clause(risk, _namer(queries)) or "The voting power tolerates the outage of any one validator"
     text = f"{by_power}; the connections are unknown while this node is stopped."
     return _members_json(lines, {**_outage_json(risk, (), text), "has_quorum": None}, is_running=False)
 
 
-def live_members(node: "Node", inspector: ChainQueries, waits: Iterable[Wait], halt: Finding | None) -> Members:
+def live_members(node: "Node", queries: ChainQueries, waits: Iterable[Wait], halt: Finding | None) -> Members:
     """The members as of the node's last `Presence.refresh`. `halt` is the finding that `health` reports."""
     presence, state = node.watch.presence, node.chain.tree
     topology, validators = presence.topology, current_validators(state)
     peers = set(node.peers.accounts().values())
     # Every member dials the validators, so one that neither they nor this node's peers report is unreachable.
     has_gaps = any(account in peers or account in validators for account in topology.unreported)
-    lines = _member_lines(inspector, presence.sightings, waits)
+    lines = _member_lines(queries, presence.sightings, waits)
     for account, line in lines.items():
         if account == node.key.account:
             line["connection"] = "self"
@@ -146,9 +146,9 @@ def live_members(node: "Node", inspector: ChainQueries, waits: Iterable[Wait], h
             line["connection"], line["via"] = "relayed", _texts(presence.relays[account])
         elif not has_gaps:
             line["connection"] = "unreachable"
-    outage = _live_outage(topology, state, _namer(inspector), has_gaps=has_gaps)
+    outage = _live_outage(topology, state, _namer(queries), has_gaps=has_gaps)
     if halt is not None:
-        outage["text"] = with_names(f"The chain is halted: {halt}.", inspector.names())
+        outage["text"] = with_names(f"The chain is halted: {halt}.", queries.names())
         for line in lines.values():
             if line["connection"] in ONLINE:  # it may have finished, which no block can record
                 line["pending"] = [step for step in line["pending"] if step["kind"] != "round"]
@@ -170,25 +170,25 @@ def _members_json(lines: Mapping[AccountId, MemberLine], outage: Outage, *, is_r
 
 
 def _member_lines(
-    inspector: ChainQueries, sightings: Mapping[str, Sighting], waits: Iterable[Wait] = ()
+    queries: ChainQueries, sightings: Mapping[str, Sighting], waits: Iterable[Wait] = ()
 ) -> dict[AccountId, MemberLine]:
     """A line for each account but the treasury, with its connection still unknown."""
-    state, treasury = inspector.sources.state, treasury_account(inspector.sources.store.genesis.beacon)
+    state, treasury = queries.sources.state, treasury_account(queries.sources.store.genesis.beacon)
     validators, votes, away = current_validators(state), decision_votes(state), validators_away(state)
-    names = {account: name for name, account in inspector.names().items()}
+    names = {account: name for name, account in queries.names().items()}
     sites = {entry.account for task in open_tasks(state) for _, entry in PARTICIPANTS.scan(state, task.id)}
     pending: defaultdict[str, dict[tuple[str, str], Pending]] = defaultdict(dict)
     for awaited, step in (
         *_arrivals(state),
-        *_unsigned_decisions(inspector),
-        *_task_steps(inspector),
+        *_unsigned_decisions(queries),
+        *_task_steps(queries),
         *_round_steps(waits),
     ):
         pending[awaited][step["kind"], step["reference"]] = step  # a later step is more specific
     lines: dict[AccountId, MemberLine] = {}
     for key, record in ACCOUNTS.scan(state):
         account = AccountId(key)
-        text, is_own = account_text(account), account == inspector.account_id
+        text, is_own = account_text(account), account == queries.account_id
         seen = sightings.get(text)
         has_node = is_own or seen is not None or account in votes or account in sites or text in pending
         lines[account] = {
@@ -216,23 +216,23 @@ def _arrivals(state: StateReader) -> Iterator[tuple[str, Pending]]:
         yield account_text(AccountId(key)), {"kind": "arrival", "reference": "", "text": "start its node and catch up"}
 
 
-def _unsigned_decisions(inspector: ChainQueries) -> Iterator[tuple[str, Pending]]:
+def _unsigned_decisions(queries: ChainQueries) -> Iterator[tuple[str, Pending]]:
     """The voters whose approval has not reached this home. A draft without a signature has not left it."""
     from bflnode.node.membership.decisions.pending import stored_decisions
 
-    home = inspector.sources.home
+    home = queries.sources.home
     if home is None or not (home.decisions.exists() or home.sent_decisions.exists()):
         return
-    voters = decision_votes(inspector.sources.state).keys()
-    for file in stored_decisions(home, decisions(inspector)).files:
+    voters = decision_votes(queries.sources.state).keys()
+    for file in stored_decisions(home, decisions(queries)).files:
         code = file.code.split()[0]
         approvers = {approval.account for approval in file.decision.approvals}
-        for account in _texts(voters - approvers if approvers else voters & {inspector.account_id}):
+        for account in _texts(voters - approvers if approvers else voters & {queries.account_id}):
             yield account, {"kind": "decision", "reference": code, "text": f"review decision {code}"}
 
 
-def _task_steps(inspector: ChainQueries) -> Iterator[tuple[str, Pending]]:
-    sources, state = inspector.sources, inspector.sources.state
+def _task_steps(queries: ChainQueries) -> Iterator[tuple[str, Pending]]:
+    sources, state = queries.sources, queries.sources.state
     roster = Roster.of(state, sources.store.genesis, sources.home)
     for task in open_tasks(state):
         name, reference = task.specification.name, task.id.hex()
@@ -301,8 +301,8 @@ def _outage_json(risk: OutageRisk, unreported: Iterable[AccountId], text: str) -
     }
 
 
-def _namer(inspector: ChainQueries) -> _Namer:
-    names = inspector.names()
+def _namer(queries: ChainQueries) -> _Namer:
+    names = queries.names()
 
     def name(accounts: Iterable[AccountId], conjunction: str) -> str:
         labels = sorted((account_label(account, names) for account in _texts(accounts)), key=natural_order)

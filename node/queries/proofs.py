@@ -53,9 +53,9 @@ class Collected:
     header: Header
 
 
-def commit(inspector: ChainQueries, *, height: int) -> chain_types.SignedHeader | None:
+def commit(queries: ChainQueries, *, height: int) -> chain_types.SignedHeader | None:
     """What makes a block final, as canonical records: header with commit, and its validators; None if unknown."""
-    store = inspector.sources.store
+    store = queries.sources.store
     if not max(1, store.base) <= height <= store.tip().height:
         return None
     header = store.header(height)
@@ -67,18 +67,18 @@ def commit(inspector: ChainQueries, *, height: int) -> chain_types.SignedHeader 
 
 
 def proof(
-    inspector: ChainQueries, *, kind: str, reference: str = "", number: str = "latest", task: str = "", start: int = 0
+    queries: ChainQueries, *, kind: str, reference: str = "", number: str = "latest", task: str = "", start: int = 0
 ) -> chain_types.Proof:
     """Make a proof of a chain that stands still; see `collect` and `finish`."""
-    collected = collect(inspector, kind=kind, reference=reference, number=number, task=task)
-    return finish(inspector.sources.store, collected, start)
+    collected = collect(queries, kind=kind, reference=reference, number=number, task=task)
+    return finish(queries.sources.store, collected, start)
 
 
-def collect(inspector: ChainQueries, *, kind: str, reference: str, number: str, task: str) -> Collected:
+def collect(queries: ChainQueries, *, kind: str, reference: str, number: str, task: str) -> Collected:
     """Take what is proven from the state, in one go: a running node calls this where its state doesn't move.
 
     Args:
-        inspector: of the chain.
+        queries: of the chain.
         kind: "balance", "model", "result", "analysis" or "tx".
         reference: the account whose balance, the client whose model, or the transaction. For a result, the whole id
             of a cluster's model selects that model.
@@ -91,17 +91,15 @@ def collect(inspector: ChainQueries, *, kind: str, reference: str, number: str, 
     """
     match kind:
         case "balance":
-            return Collected(kind, _balance(inspector, reference), _head(inspector))
+            return Collected(kind, _balance(queries, reference), _head(queries))
         case "model":
-            return Collected(
-                kind, _with_archive(inspector, _model(inspector, reference, number, task)), _head(inspector)
-            )
+            return Collected(kind, _with_archive(queries, _model(queries, reference, number, task)), _head(queries))
         case "result":
-            return Collected(kind, _result(inspector, reference, number, task), _head(inspector))
+            return Collected(kind, _result(queries, reference, number, task), _head(queries))
         case "analysis":
-            return Collected(kind, _with_archive(inspector, _analysis(inspector, task)), _head(inspector))
+            return Collected(kind, _with_archive(queries, _analysis(queries, task)), _head(queries))
         case "tx":
-            return Collected(kind, *_transaction(inspector, reference))
+            return Collected(kind, *_transaction(queries, reference))
         case _:
             raise ParameterError(
                 f"there is no proof of kind {kind[:40]!r}: kinds are balance, model, result, tx, analysis"
@@ -155,31 +153,31 @@ def finish(store: ChainStore, collected: Collected, start: int) -> chain_types.P
     }
 
 
-def _tree(inspector: ChainQueries) -> StateTree:
-    state = inspector.sources.state
+def _tree(queries: ChainQueries) -> StateTree:
+    state = queries.sources.state
     assert isinstance(state, StateTree), "queries on a whole chain read its tree"
     return state
 
 
-def _head(inspector: ChainQueries) -> Header:
-    store = inspector.sources.store
+def _head(queries: ChainQueries) -> Header:
+    store = queries.sources.store
     if store.tip().height == 0:
         raise InspectionError("the chain has no blocks yet: start the node and wait for the first")
     return store.header(store.tip().height)
 
 
-def _balance(inspector: ChainQueries, reference: str) -> BalanceClaim:
-    account = inspector.resolve_account(reference)
-    return BalanceClaim(account, prove(_tree(inspector), ACCOUNTS.prefix + account))
+def _balance(queries: ChainQueries, reference: str) -> BalanceClaim:
+    account = queries.resolve_account(reference)
+    return BalanceClaim(account, prove(_tree(queries), ACCOUNTS.prefix + account))
 
 
-def _model(inspector: ChainQueries, reference: str, number: str, task: str) -> ModelClaim:
-    found, owner = inspector.find_round(number, task)
+def _model(queries: ChainQueries, reference: str, number: str, task: str) -> ModelClaim:
+    found, owner = queries.find_round(number, task)
     if isinstance(found, LearningRound):
         raise InspectionError(
             f"learning round {found.slot.number} is still running: its models can be proven once it settled"
         )
-    client = inspector.resolve_account(reference)
+    client = queries.resolve_account(reference)
     try:
         describe_model(owner, found, client)
     except Rejection as rejection:
@@ -190,50 +188,50 @@ def _model(inspector: ChainQueries, reference: str, number: str, task: str) -> M
             f"no model of {client.hex()[:12]} is in the global models of learning round {found.slot.number} ({why}): "
             f"see `bflnode round {found.slot.number}`"
         ) from rejection
-    return ModelClaim(owner.id, found.slot.number, client, *_round_states(inspector, owner.id, found.slot.number))
+    return ModelClaim(owner.id, found.slot.number, client, *_round_states(queries, owner.id, found.slot.number))
 
 
-def _result(inspector: ChainQueries, reference: str, number: str, task: str) -> Claim:
-    found = inspector.find_result(task, "" if number == "latest" else number)
+def _result(queries: ChainQueries, reference: str, number: str, task: str) -> Claim:
+    found = queries.find_result(task, "" if number == "latest" else number)
     aggregation = found.settled.aggregation
     for model in () if aggregation is None else aggregation.outputs[: len(aggregation.centroids)]:
         if model != found.output and model.hex() == hex_digits(reference):
             found = describe_result(found.task, found.settled, model)
     owner, settled = found.task.id, found.settled.slot.number
-    result = ResultClaim(owner, settled, *_round_states(inspector, owner, settled))
-    claim = _with_archive(inspector, result)
+    result = ResultClaim(owner, settled, *_round_states(queries, owner, settled))
+    claim = _with_archive(queries, result)
     if found.cluster is None and not found.is_initial:
         return claim
     return SelectedClaim(result, found.output, claim.settled if isinstance(claim, ArchivedClaim) else None)
 
 
-def _analysis(inspector: ChainQueries, task: str) -> AnalysisClaim:
-    owner, settled = locate_analysis(inspector, task)
-    if settled is None or (files := stored_files(inspector.sources.blobs, owner, settled)) is None:
+def _analysis(queries: ChainQueries, task: str) -> AnalysisClaim:
+    owner, settled = locate_analysis(queries, task)
+    if settled is None or (files := stored_files(queries.sources.blobs, owner, settled)) is None:
         raise InspectionError(f"this node has no result to prove yet: run `bflnode task result {owner.number} --wait`")
     number = settled.slot.number
-    return AnalysisClaim(ResultClaim(owner.id, number, *_round_states(inspector, owner.id, number)), files)
+    return AnalysisClaim(ResultClaim(owner.id, number, *_round_states(queries, owner.id, number)), files)
 
 
-def _round_states(inspector: ChainQueries, task: Hash, number: int) -> tuple[StateProof, StateProof]:
+def _round_states(queries: ChainQueries, task: Hash, number: int) -> tuple[StateProof, StateProof]:
     """Proofs of a settled learning round, or of the summary if it is archived, and of its task."""
-    tree = _tree(inspector)
+    tree = _tree(queries)
     key = SUMMARIES.prefix + task if is_archived(tree, task) else SETTLED.prefix + settled_key(task, number)
     return prove(tree, key), prove(tree, TASKS.prefix + task)
 
 
-def _with_archive(inspector: ChainQueries, claim: RoundClaim) -> Claim:
+def _with_archive(queries: ChainQueries, claim: RoundClaim) -> Claim:
     """Add the round's place in its task's archive, if it has left the state."""
     about = claim.result if isinstance(claim, AnalysisClaim) else claim
-    if not is_archived(inspector.sources.state, about.task):
+    if not is_archived(queries.sources.state, about.task):
         return claim
     key = SETTLED.prefix + settled_key(about.task, about.number)
-    return ArchivedClaim.of(claim, prove_archived(inspector.sources.history, about.task, key))
+    return ArchivedClaim.of(claim, prove_archived(queries.sources.history, about.task, key))
 
 
-def _transaction(inspector: ChainQueries, reference: str) -> tuple[TransactionClaim, Header]:
-    store = inspector.sources.store
-    stored = store.transaction(TransactionId(bytes.fromhex(inspector.transaction(reference)["id"])))
+def _transaction(queries: ChainQueries, reference: str) -> tuple[TransactionClaim, Header]:
+    store = queries.sources.store
+    stored = store.transaction(TransactionId(bytes.fromhex(queries.transaction(reference)["id"])))
     assert stored is not None, "the query has just found it"
     leaves = [transaction.encoded for transaction in store.block(stored.height).transactions]
     path = inclusion_proof(leaves, stored.index)

@@ -28,23 +28,23 @@ from bflnode.node.chain.task_reputation import bar_of, neutral_reason, replayed_
 from .chain_queries import ChainQueries
 
 
-def reputation(inspector: ChainQueries, account: str = "", requester: str = "") -> learning_types.Reputation:
+def reputation(queries: ChainQueries, account: str = "", requester: str = "") -> learning_types.Reputation:
     """What a requester's tasks have shown of all accounts, or of one.
 
     `new` is the standing of who isn't in the book, `bad_cost` what a bad task takes. Who has less than `bar` without
     the advance can't register for its tasks.
 
     Args:
-        inspector: of the chain.
+        queries: of the chain.
         account: by text or first digits; all by default.
         requester: likewise; by default who ordered the task that runs, or the latest.
 
     Raises:
         InspectionError: no such account.
     """
-    state, owner = inspector.sources.history, _requester(inspector, requester)
+    state, owner = queries.sources.history, _requester(queries, requester)
     if account:
-        known = [inspector.resolve_account(account)]
+        known = [queries.resolve_account(account)]
     else:
         known = [AccountId(key[len(owner) :]) for key, _ in REPUTATIONS.scan(state, owner)]
     entries = {each: present_entry(state, owner, each) for each in known}
@@ -59,7 +59,7 @@ def reputation(inspector: ChainQueries, account: str = "", requester: str = "") 
         "accounts": [
             {
                 "account": account_text(each),
-                "is_own": each == inspector.account_id,
+                "is_own": each == queries.account_id,
                 "standing": reputation_score(state, owner, each) / POINT,
                 **_entry_json(entry),
                 "is_barred": is_barred(state, owner, each),
@@ -72,12 +72,12 @@ def reputation(inspector: ChainQueries, account: str = "", requester: str = "") 
 
 
 def reputation_history(
-    inspector: ChainQueries, account: str = "", requester: str = ""
+    queries: ChainQueries, account: str = "", requester: str = ""
 ) -> learning_types.ReputationHistory:
     """Which of a requester's tasks made an account's standing what it is, oldest first.
 
     Args:
-        inspector: of the chain.
+        queries: of the chain.
         account: by text or first digits; this node's own by default.
         requester: as for `reputation`.
 
@@ -85,9 +85,9 @@ def reputation_history(
         InspectionError: no such account.
     """
     state, owner, whose = (
-        inspector.sources.history,
-        _requester(inspector, requester),
-        inspector.resolve_account(account),
+        queries.sources.history,
+        _requester(queries, requester),
+        queries.resolve_account(account),
     )
     noted = noted_tasks(state, owner)
     tasks = _steps_json(noted, whose)
@@ -123,8 +123,8 @@ def _steps_json(noted: Sequence[NotedTask], account: AccountId) -> list[learning
     ]
 
 
-def _requester(inspector: ChainQueries, reference: str) -> AccountId:
-    return inspector.resolve_account(reference) if reference else inspector.resolve_task().requester
+def _requester(queries: ChainQueries, reference: str) -> AccountId:
+    return queries.resolve_account(reference) if reference else queries.resolve_task().requester
 
 
 def _entry_json(entry: ReputationEntry) -> learning_types.BookEntry:

@@ -20,23 +20,23 @@ if TYPE_CHECKING:
     from bflnode.node.runtime.node import Node
 
 
-def edition(inspector: ChainQueries) -> chain_types.Edition:
+def edition(queries: ChainQueries) -> chain_types.Edition:
     """The chain's edition, the latest one that this version knows, and who votes.
 
     `knows_latest` says whether a validator's node can follow the latest edition; None where that isn't known.
     """
-    return _edition(inspector, {})
+    return _edition(queries, {})
 
 
-async def live_edition(node: "Node", inspector: ChainQueries) -> chain_types.Edition:
+async def live_edition(node: "Node", queries: ChainQueries) -> chain_types.Edition:
     """The same, with what the peers say of themselves."""
-    return _edition(inspector, await node.peers.protocols())
+    return _edition(queries, await node.peers.protocols())
 
 
-def _edition(inspector: ChainQueries, protocols: Mapping[AccountId, int]) -> chain_types.Edition:
+def _edition(queries: ChainQueries, protocols: Mapping[AccountId, int]) -> chain_types.Edition:
     from bflnode.node.p2p.about import oldest_protocol
 
-    state, own = inspector.sources.state, inspector.account_id
+    state, own = queries.sources.state, queries.account_id
     validators = current_validators(state)
     needed = oldest_protocol(LATEST_EDITION)
     known = {account: protocol >= needed for account, protocol in protocols.items()}
@@ -55,8 +55,8 @@ def _edition(inspector: ChainQueries, protocols: Mapping[AccountId, int]) -> cha
     return {
         "edition": current_edition(state),
         "latest_edition": LATEST_EDITION,
-        "height": inspector.sources.store.tip().height,
-        "chain_id": inspector.sources.store.genesis.chain_id.hex(),
+        "height": queries.sources.store.tip().height,
+        "chain_id": queries.sources.store.genesis.chain_id.hex(),
         "stake": validators.total,
         "validators": [voter(account) for account in validators.accounts],
         "members": None if members is None else [voter(account) for account in members],

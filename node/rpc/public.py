@@ -56,7 +56,7 @@ class PublicMethods(RpcMethods):
 
     def __init__(self, node: Node, address: str, share: QueryShare | None = None) -> None:
         super().__init__(node, address, share)
-        self._inspector = _ChainInspector(self._inspector)
+        self._queries = _PublicQueries(self._queries)
 
     async def _answer(self, method: str, params: dict[str, Any]) -> Any:
         """Raises `ForbiddenError` for other methods, and for a single site's model."""
@@ -65,7 +65,7 @@ class PublicMethods(RpcMethods):
         answer = await super()._answer(method, params)
         if method != "model":
             return answer
-        state, task = self._inspector.sources.history, self._inspector.resolve_task(answer["task"])
+        state, task = self._queries.sources.history, self._queries.resolve_task(answer["task"])
         if not await self._in_step(lambda: _is_shared(state, task, answer)):
             raise ForbiddenError(
                 f"the {answer['origin']} can reveal one site's data, so it needs the RPC token: {TOKEN_ADVICE}"
@@ -123,7 +123,7 @@ class _EmptyJournal(Journal):
         return []
 
 
-class _ChainInspector(ChainQueries):
+class _PublicQueries(ChainQueries):
     """Takes only the members' names and the default task from the owner's `ChainQueries`."""
 
     def __init__(self, owners: ChainQueries) -> None:

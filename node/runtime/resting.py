@@ -41,4 +41,4 @@ async def _warm_up_again(chain: Chain, pool: WorkerPool) -> None:
             try:
                 await pool.run(WarmUpJob())
             except WorkerError as error:
-                _log.error("the trainer cannot be used: %s", error)
+                _log.error("the worker cannot be used: %s", error)

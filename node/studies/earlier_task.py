@@ -100,7 +100,7 @@ class EarlierTask:
         """The task as a task file. `assigned` has the settings that will override it, by dotted key.
 
         Raises:
-            OrderError: the task needs a file that `assigned` does not name, or no task file gives its settings.
+            TaskSettingsError: the task needs a file that `assigned` does not name, or no task file gives its settings.
         """
         files = self._required_files(assigned)
         self._require_dictionary(assigned)
@@ -131,7 +131,7 @@ class EarlierTask:
         """The notes on a draft from `settings`, given the dotted keys that the user has overridden.
 
         Raises:
-            OrderError: the task began with other weights, and the user has not said which ones to use.
+            TaskSettingsError: the task began with other weights, and the user has not said which ones to use.
         """
         specification, terms = order.body.specification, terms_in_force(order.body.terms, rules_of(LATEST_EDITION))
         assert terms is not None, "a draft has terms"

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.recipes import RecipeConfig, RecipeError
-from bflnode.fl.recipes.check_steps import trial_device
+from bflnode.fl.recipes.check_steps import check_device
 from bflnode.fl.recipes.declaration import logged_warnings
 from bflnode.fl.recipes.learner import recipe_learner
 from bflnode.fl.recipes.own_loop import LoopTrial, try_loop
@@ -89,7 +89,7 @@ def _try(home: Home, draft: Draft, site: RecipeSite, report: Report) -> LoopTria
     initial = next(one for one in draft.files if manifest_of([one]).id == draft.body.specification.initial_model)
     with (
         RecipeStore.for_task(home).trial(Path(settings.recipe), readable=site.readable) as installation,
-        trial_device(installation) as device,
+        check_device(installation) as device,
     ):
         config = RecipeConfig(**settings.training.model_dump(), rounds=settings.rounds, device=device)
         drafted = logged_warnings(installation)  # the draft has these among its own warnings

@@ -233,19 +233,19 @@ class Follower:
                 self._peers.note_height(other, height)
 
     async def _append(self, sender: PeerId, height: int, encoded: bytes) -> None:
-        synchroniser = self._parts.block_sync
+        block_sync = self._parts.block_sync
         try:
             final = FinalBlock.from_bytes(encoded, max_bytes=MAX_FINAL_BLOCK_BYTES)
             if final.block.height != height:
                 raise Rejection(Reason.WRONG_HEIGHT, height=final.block.height, expected=height)
-            if synchroniser.weak_subjectivity.may_follow(final):
+            if block_sync.weak_subjectivity.may_follow(final):
                 await self._parts.consensus.adopt(final, is_fresh=True)
         except Rejection as rejection:
             self._parts.network.punish(sender, f"a final block: {rejection}")
             self._sources.fail(sender, trio.current_time())
             self._woken.set()
         else:
-            synchroniser.notice(sender, height)
+            block_sync.notice(sender, height)
 
     def _review(self, nursery: trio.Nursery) -> None:
         """Bring each peer's subscription up to date, and probe one peer if it is time."""

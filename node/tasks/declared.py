@@ -41,7 +41,7 @@ def declared_settings(
         is_given: whether the user has chosen a key; by default the settings know.
 
     Raises:
-        OrderError: no settings give the app's aggregation, and the task chooses none.
+        TaskSettingsError: no settings give the app's aggregation, and the task chooses none.
     """
     is_given, name = is_given or settings.is_given, declaration.strategy
     own, notes = dict(declaration.settings), list(declaration.notes)

@@ -63,7 +63,7 @@ def initial_model(settings: TaskSettings, folder: Path, model: Architecture, tas
     """The weights in `initial` fitted to the task, else zeros for Newton's method, else random ones.
 
     Raises:
-        OrderError: the file cannot be read, or does not suit the task.
+        TaskSettingsError: the file cannot be read, or does not suit the task.
     """
     if not settings.initial:
         weights = model.initial_weights(settings.seed)
@@ -192,7 +192,7 @@ def read_stored(
         may_adapt: whether a published ResNet-18 is converted and, with `task`, another number of classes is accepted.
 
     Raises:
-        OrderError: the file cannot be read, or has other tensors.
+        TaskSettingsError: the file cannot be read, or has other tensors.
         MismatchError: its tensors differ because of its schema or encoder.
     """
     most = LARGEST_START * model.size_bytes + EXTRA_BYTES

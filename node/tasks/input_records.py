@@ -10,7 +10,7 @@ from bflnode.fl.data.dataset_inputs import with_scaling, without_statistics
 from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.fl.data.samples import stored_form
 from bflnode.fl.recipes import RecipeConfig, RecipeError
-from bflnode.fl.recipes.check_steps import TIME_LIMIT_S, trial_device
+from bflnode.fl.recipes.check_steps import TIME_LIMIT_S, check_device
 from bflnode.fl.recipes.input_call import find_inputs
 from bflnode.fl.recipes.learner import RecipeLearner
 from bflnode.node.ingest.summary import summary
@@ -34,7 +34,7 @@ def with_found_inputs(learner: RecipeLearner, data: Path, config: RecipeConfig) 
         if spec.module is not None:
             found = find_inputs(learner, data, config, is_public=True)
         else:
-            with trial_device(learner.installation) as device:  # its `evaluate` may need a GPU
+            with check_device(learner.installation) as device:  # its `evaluate` may need a GPU
                 found = find_inputs(learner, data, replace(config, device=device), is_public=True)
     except RecipeError:  # a limit of this machine
         return spec

@@ -34,7 +34,7 @@ def preprocessing_of(settings: TaskSettings, folder: Path, spell: Spelling = tom
     """The task's encoder and intensity range; an encoder's folder is relative to `folder`.
 
     Raises:
-        OrderError: the encoder is unknown, or other settings do not suit its modality.
+        TaskSettingsError: the encoder is unknown, or other settings do not suit its modality.
     """
     if not settings.encoder:
         return Preprocessing(intensity=settings.intensity)

@@ -16,7 +16,7 @@ def plan_of(settings: TaskSettings) -> Plan | None:
     """The compiled plan of resolved settings; None if the task needs none.
 
     Raises:
-        OrderError: names the analysis, the setting and, in a formula, the position.
+        TaskSettingsError: names the analysis, the setting and, in a formula, the position.
     """
     if not settings.has_plan or settings.columns is None:
         return None

@@ -16,7 +16,7 @@ from bflnode.consensus.economy.payout_check import (
     Numbers,
     due_round,
     due_values,
-    first_wrong,
+    first_mismatch,
     stated_round,
     stated_values,
 )
@@ -292,7 +292,7 @@ def values_fault(state: StateReader, task: Task) -> str:
 
 
 def _first_difference(due: Numbers, stated: Numbers) -> str:
-    wrong = first_wrong(due, stated)
+    wrong = first_mismatch(due, stated)
     return "" if wrong is None else f"{wrong.name} is {wrong.stated} instead of {wrong.due}"
 
 

@@ -121,7 +121,7 @@ def approve_recipe(
     """Approve the testnet's recipe, if it has one, for a home's dataset and for contribution evaluation.
 
     Raises:
-        OrderError: the recipe cannot read the dataset, or has changed since the testnet was created.
+        TaskSettingsError: the recipe cannot read the dataset, or has changed since the testnet was created.
     """
     if not options.recipe:
         return

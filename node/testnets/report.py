@@ -349,16 +349,16 @@ class _Reporter:
         task, node = all_tasks(self._chain.state)[0], self._chain.first
         if profile_of(task).has_model:
             return None
-        return analysis(self._inspector(node), task.id.hex())
+        return analysis(self._queries(node), task.id.hex())
 
-    def _inspector(self, node: StoppedNode, home: Home | None = None) -> ChainQueries:
+    def _queries(self, node: StoppedNode, home: Home | None = None) -> ChainQueries:
         return ChainQueries(Sources(node.store, self._chain.state, node.blobs, node.journal, node.account, home))
 
     def _final_models(self) -> dict[str, SiteModels]:
         task, found = all_tasks(self._chain.state)[0], {}
         for node in self._honest:
             with suppress(InspectionError):  # the task has no model
-                site = self._inspector(node, node.home).model(task=task.id.hex()).get("site")
+                site = self._queries(node, node.home).model(task=task.id.hex()).get("site")
                 if site is not None and site["status"] != "none":
                     found[node.name] = site
         return found

@@ -83,7 +83,7 @@ class Trial:
         """The trial as a task file. `assigned` has the settings that will override it, by dotted key.
 
         Raises:
-            OrderError: the task needs a file that `assigned` does not name, or the recipe has changed.
+            TaskSettingsError: the task needs a file that `assigned` does not name, or the recipe has changed.
         """
         flat = {key: value for key, value in flatten(self.table).items() if key not in _ATTENDANCE_KEYS}
         if self.network.needs_code_approval:

@@ -1,4 +1,4 @@
-"""Assigns a node's trainer processes to GPUs, remembers GPU errors, and knows which device trains and why.
+"""Assigns a node's worker processes to GPUs, remembers GPU errors, and knows which device trains and why.
 
 A process cannot change its GPU, recover from a fatal CUDA error or give back its CUDA context. `handle` therefore
 replaces the process in all three cases. Nothing here imports torch.
@@ -36,7 +36,7 @@ class Gpu:
         label: its name in messages.
         selector: `CUDA_VISIBLE_DEVICES` for its processes; None leaves the variable as it is.
         jobs: running jobs that asked for it.
-        processes: trainer processes that are assigned to it.
+        processes: worker processes that are assigned to it.
         errors: errors since its last successful job.
         error: the last of those errors.
         avoided_until_s: other GPUs are preferred until then.

@@ -94,7 +94,7 @@ class JobError(WorkerError):
 
 
 class WorkerProcess(Protocol):
-    """A started trainer process."""
+    """A started worker process."""
 
     @property
     def pid(self) -> int:
@@ -318,13 +318,13 @@ class WorkerHandle(JobRunner):
         worker = self._worker
         if worker is None or self._turn.locked() or trio.current_time() < worker.gpu_used_s + GPU_IDLE_S:
             return
-        _log.info("stopping trainer process %d to free the GPU", worker.process.pid)
+        _log.info("stopping worker process %d to free the GPU", worker.process.pid)
         await self.stop()
         if self._is_kept_warm:
             try:
                 await self.run(WarmUpJob())
             except WorkerError as error:
-                _log.warning("the trainer process was not warmed up again: %s", error)
+                _log.warning("the worker process was not warmed up again: %s", error)
 
     async def stop(self) -> None:
         """End the worker, if there is one; the next job starts another."""
@@ -354,7 +354,7 @@ class WorkerHandle(JobRunner):
             await self.stop()
         if self._worker is not None and self._worker.process.has_ended():
             how = await self._worker.process.wait()
-            _log.warning("the trainer process ended while idle (%s), starting another", how)
+            _log.warning("the worker process ended while idle (%s), starting another", how)
             await self.stop()
         if self._worker is None:
             self._assign(gpu)
@@ -367,7 +367,7 @@ class WorkerHandle(JobRunner):
         try:
             process = await self._start(self._socket_path, self._log_path)
         except OSError as error:
-            raise WorkerError(f"the trainer process couldn't be started: {error}") from error
+            raise WorkerError(f"the worker process couldn't be started: {error}") from error
         ended: list[str] = []
         worker: _LiveWorker | None = None
         is_started = False
@@ -391,8 +391,8 @@ class WorkerHandle(JobRunner):
                     await process.wait()
         if worker is None:
             how = ended[0] if ended else f"it didn't connect within {START_DEADLINE_S} s"
-            raise WorkerError(f"the trainer process didn't start ({how}).{self._log_tail(log_start)}")
-        _log.info("trainer process %d started", process.pid)
+            raise WorkerError(f"the worker process didn't start ({how}).{self._log_tail(log_start)}")
+        _log.info("worker process %d started", process.pid)
         return worker
 
     async def _accept(self, process_id: int) -> tuple[trio.SocketStream, FrameReader[WorkerMessage]]:
@@ -422,17 +422,15 @@ class WorkerHandle(JobRunner):
                     if on_progress is not None:
                         on_progress(message.fraction, message.note)
         except (ProcessMessageError, trio.BrokenResourceError) as error:
-            _log.warning("lost the trainer process: %s", error)
+            _log.warning("lost the worker process: %s", error)
         worker.process.kill()  # it closed its socket, so it is ending or beyond use
         with trio.move_on_after(KILL_DEADLINE_S):
             how = await worker.process.wait()
             raise WorkerError(
-                f"the trainer process {worker.process.pid} ended during {type(job).__name__} ({how}). "
+                f"the worker process {worker.process.pid} ended during {type(job).__name__} ({how}). "
                 f"The next job starts another.{self._log_tail(worker.log_start)}"
             )
-        raise WorkerError(
-            f"the trainer process {worker.process.pid} hangs: it survives SIGKILL for {KILL_DEADLINE_S} s"
-        )
+        raise WorkerError(f"the worker process {worker.process.pid} hangs: it survives SIGKILL for {KILL_DEADLINE_S} s")
 
     def _log_tail(self, start: int) -> str:
         lines = _last_lines(self._log_path, start)

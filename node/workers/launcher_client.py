@@ -61,7 +61,7 @@ class LauncherClient:
         return self.start(StartProcess("node", NODE_ENTRY, (os.fspath(home), *arguments), os.fspath(log_path)))
 
     def start_worker(self, arguments: Sequence[str], log_path: Path) -> int:
-        """Fork a trainer process with the command-line arguments of `main`; its process id.
+        """Fork a worker process with the command-line arguments of `main`; its process id.
 
         Raises:
             LauncherError: the launcher is gone or refuses.

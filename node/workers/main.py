@@ -138,7 +138,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         The process' exit status, where the node couldn't be reached; a worker that served never returns.
     """
     parser = argparse.ArgumentParser(
-        prog="python -m bflnode.node.workers.main", description="The trainer process of a node."
+        prog="python -m bflnode.node.workers.main", description="The worker process of a node."
     )
     parser.add_argument("socket", type=Path, help="the Unix-domain socket on which the node listens")
     parser.add_argument("--threads", type=int, default=1, help="threads that torch may use (default: 1)")

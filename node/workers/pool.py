@@ -239,7 +239,7 @@ class WorkerPool(JobRunner):
         try:
             self._members.append(_Member(make_worker(directory, self._start, self._stack, self.gpus)))
         except OSError as error:
-            raise WorkerError(f"cannot start another trainer process in {directory}: {error}") from error
+            raise WorkerError(f"cannot start another worker process in {directory}: {error}") from error
         return self._members[-1]
 
 

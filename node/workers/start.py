@@ -90,7 +90,7 @@ def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:
 
     async def start(socket_path: Path, log_path: Path) -> WorkerProcess:
         if code_stamp() != loaded:
-            raise WorkerError(f"{REPLACED}, so it starts no trainer process: {RESTART}")
+            raise WorkerError(f"{REPLACED}, so it starts no worker process: {RESTART}")
         worker = await start_anyhow(socket_path, log_path)
         # It may have ended, which its trainer will notice, or belong to a launcher with more privileges than this node.
         with contextlib.suppress(ProcessLookupError, PermissionError):
@@ -108,7 +108,7 @@ def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:
                 pid = await trio.to_thread.run_sync(client.start_worker, arguments, log_path)
                 return ForkedWorker(pid)
             except (LauncherError, ProcessLookupError) as error:
-                _log.warning("%s. Starting the trainer process without it.", error)
+                _log.warning("%s. Starting the worker process without it.", error)
         return await _spawn(arguments, log_path)
 
     return start

@@ -285,7 +285,7 @@ def _worker_frames() -> Sequence[bytes]:
 
 
 @cache
-def _inspector() -> ChainQueries:
+def _queries() -> ChainQueries:
     """A stopped node's answers over a real chain."""
     folder = scratch() / "inspected"
     store_chain(chain(), folder / "chain")
@@ -306,7 +306,7 @@ def _rpc(data: bytes) -> None:
         inspection = INSPECTIONS.get(method)
         if inspection is None:
             raise UnknownMethodError(f"there is no method {method[:40]!r}")
-        return inspection(_inspector(), **bind(inspection, params))
+        return inspection(_queries(), **bind(inspection, params))
 
     answer = trio.run(answer_request, call, data)
     if answer is not None:

@@ -15,7 +15,7 @@ from bflnode.consensus.chain.task import Exclusion, SettledRound, TaskStatus
 from bflnode.consensus.chain.terms import Election, Pay
 from bflnode.consensus.chain.transaction import TaskAccept, TaskCancel, TaskPublish
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.consensus.economy.payout_check import due_round, due_values, first_wrong, stated_round, stated_values
+from bflnode.consensus.economy.payout_check import due_round, due_values, first_mismatch, stated_round, stated_values
 from bflnode.consensus.economy.reputation import present_entry
 from bflnode.consensus.economy.reputation_history import noted_tasks, steps
 from bflnode.consensus.economy.scheduling import open_tasks
@@ -82,11 +82,11 @@ def assert_all_is_found_again(harness: Harness) -> None:
     for _, settled in SETTLED.scan(tree):
         task = TASKS.get(tree, settled.slot.task)
         assert task is not None
-        assert first_wrong(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
+        assert first_mismatch(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
     for key, _ in VALUATIONS.scan(tree):
         task = TASKS.get(tree, key)
         assert task is not None
-        assert first_wrong(due_values(tree, task), stated_values(tree, task)) is None
+        assert first_mismatch(due_values(tree, task), stated_values(tree, task)) is None
     for requester in (harness.account(actor) for actor in REQUESTERS):
         noted = noted_tasks(tree, requester)
         for account in (harness.account(actor) for actor in range(ACTORS)):

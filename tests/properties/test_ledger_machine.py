@@ -20,7 +20,7 @@ from bflnode.consensus.chain.task import MAX_ATTEMPTS, Exclusion, Phase, Task, T
 from bflnode.consensus.chain.terms import training_version
 from bflnode.consensus.chain.transaction import AggregateBody, Fault, Transaction
 from bflnode.consensus.codec.types import TOKEN, AccountId
-from bflnode.consensus.economy.payout_check import due_round, due_values, first_wrong, stated_round, stated_values
+from bflnode.consensus.economy.payout_check import due_round, due_values, first_mismatch, stated_round, stated_values
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.governance.votes import decision_votes
 from bflnode.consensus.ledger import assert_supply, next_deadline_ms
@@ -389,7 +389,7 @@ def check_pay_and_counts(harness: Harness, task: Task, early_heirs: set[AccountI
     """An audit finds the same pay, and each key's counts are those of the settled rounds that name it."""
     tree, included, unchanged = harness.tree, Counter(), Counter()
     for _, settled in SETTLED.scan(tree, task.id):
-        assert first_wrong(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
+        assert first_mismatch(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
         if settled.aggregation is not None:
             clients = [settled.clients[position] for position in settled.included]
             included.update(client.account for client in clients)
@@ -399,7 +399,7 @@ def check_pay_and_counts(harness: Harness, task: Task, early_heirs: set[AccountI
         if entry.account not in early_heirs and rules_of(harness.genesis.edition).keeps_unchanged_rounds:
             assert entry.unchanged == unchanged[entry.account]
     if (valuation := VALUATIONS.get(tree, task.id)) is not None and valuation.stage is Stage.DONE:
-        assert first_wrong(due_values(tree, task), stated_values(tree, task)) is None
+        assert first_mismatch(due_values(tree, task), stated_values(tree, task)) is None
 
 
 def checked_history(seed: int) -> Harness:

@@ -1,4 +1,4 @@
-"""Times a quick task on three nodes: alone, and beside a task whose trainer processes are suspended at every node."""
+"""Times a quick task on three nodes: alone, and beside a task whose worker processes are suspended at every node."""
 
 import os
 import signal

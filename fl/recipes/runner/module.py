@@ -23,7 +23,7 @@ from bflnode.fl.support.devices import batching, current_batching
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.fl.train.fitting import DivergenceError, TrainingConfig, TrainingError
-from bflnode.fl.train.own_check import Trial, stored_samples, tried_network
+from bflnode.fl.train.own_check import ModelCheck, stored_samples, tried_network
 from bflnode.fl.train.own_classes import with_model_labels
 from bflnode.fl.train.own_data import as_dataset, first_input, lazy_data, user_loader
 from bflnode.fl.train.own_site import evaluate_model, train_round
@@ -129,9 +129,9 @@ class ModuleRecipe:
             self._spec, self._tried_on = spec, None
         elif self._built is None or (request["action"] == "describe" and not request["function"]):
             if (data := _version(path)) != self._tried_on:
-                trial = Trial(self._code, config.settings, path, warn)
-                self._spec = trial.describe(config.device)
-                self._built, self._tried_on = trial.network, data
+                check = ModelCheck(self._code, config.settings, path, warn)
+                self._spec = check.describe(config.device)
+                self._built, self._tried_on = check.network, data
             self._site = None
 
     def _begin(self, path: Path | None, config: Config) -> None:

@@ -14,7 +14,7 @@ from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
 from bflnode.fl.tables.schemas.derived import operands
 from bflnode.fl.tables.schemas.findings import AbsentFinding, Finding, counts_text, mapping_line, rows_text
-from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, ColumnMapping
+from bflnode.fl.tables.schemas.mapping import EMPTY_MAPPING, ColumnMapping
 from bflnode.fl.tables.schemas.persons import is_identifier
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import toml_key, toml_value
@@ -52,7 +52,7 @@ class Checked:
         return not any(finding.is_serious for finding in self.findings)
 
 
-def checked(table: Table, schema: Schema, mapping: ColumnMapping = NOTHING_ANSWERED) -> Checked:
+def checked(table: Table, schema: Schema, mapping: ColumnMapping = EMPTY_MAPPING) -> Checked:
     """Hold a table against the schema.
 
     A column that isn't there is looked for under other names, and then checked as if that were answered.

@@ -27,7 +27,7 @@ from bflnode.fl.tables.schemas.findings import (
     mapping_line,
     share_text,
 )
-from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, ColumnMapping
+from bflnode.fl.tables.schemas.mapping import EMPTY_MAPPING, ColumnMapping
 from bflnode.fl.tables.schemas.persons import likely_persons
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import NOTHING, OTHER, distinct, own_column, translated, translated_labels
@@ -62,12 +62,12 @@ def with_hints(schema: Schema, table: Table) -> Schema:
     rows = _first_rows(table)
     in_file_order = np.sort(rows)  # which is much faster to gather
     columns = tuple(
-        replace(one, codes=_code_range(one, _numbers(table, one, NOTHING_ANSWERED)[in_file_order]))
+        replace(one, codes=_code_range(one, _numbers(table, one, EMPTY_MAPPING)[in_file_order]))
         for one in schema.columns
     )
     if len(schema.classes) != 2:
         return replace(schema, columns=_with_swap_hints(columns, table, rows))
-    labels = translated_labels(table, schema, NOTHING_ANSWERED)[0]
+    labels = translated_labels(table, schema, EMPTY_MAPPING)[0]
     own = Column(schema.target, Kind.NUMBER, np.where(labels == NOTHING, np.nan, labels))
     table = replace(table, parsed={**table.parsed, schema.target: own})
     outcome, *inputs = _with_swap_hints((CategoryColumn(name=schema.target, levels=("0", "1")), *columns), table, rows)
@@ -129,26 +129,26 @@ def _with_swap_hints(columns: Sequence[SchemaColumn], table: Table, rows: NDArra
     if not len(rows):
         return tuple(columns)
     step = math.ceil(len(rows) / SEARCH_ROWS)
-    ranks = np.array([_unit_ranks(_ordered(table, one, NOTHING_ANSWERED)[rows[::step]]) for one in anchors])
-    is_binary = np.array([_two_sides(table, one, NOTHING_ANSWERED, rows) is not None for one in anchors])
+    ranks = np.array([_unit_ranks(_ordered(table, one, EMPTY_MAPPING)[rows[::step]]) for one in anchors])
+    is_binary = np.array([_two_sides(table, one, EMPTY_MAPPING, rows) is not None for one in anchors])
 
     def anchor_of(column: SchemaColumn, sides: Labels) -> str:
         own = _unit_ranks(np.where(sides == NOTHING, np.nan, sides)[::step])
         strengths = np.abs(ranks @ own) * [one is not column for one in anchors]
         for candidates in (strengths * ~is_binary, strengths * is_binary):
             anchor = anchors[candidates.argmax()]
-            values = _ordered(table, anchor, NOTHING_ANSWERED)[rows]
+            values = _ordered(table, anchor, EMPTY_MAPPING)[rows]
             if candidates.any() and (sign := _direction(values, sides, DRAFT_Z)):
                 return _ends(anchor)[sign > 0]
         return ""
 
     def hinted(column: SchemaColumn) -> SchemaColumn:
-        if (sides := _two_sides(table, column, NOTHING_ANSWERED, rows)) is None:
+        if (sides := _two_sides(table, column, EMPTY_MAPPING, rows)) is None:
             return replace(column, rises_with="")
         column = replace(column, rises_with=anchor_of(column, sides) if anchors else "")
         if isinstance(column, CategoryColumn) and _has_two_levels(column):
             # A value that is rare only in the persons' first rows, such as a later year, depends on the file's order.
-            every_row = np.nan_to_num(_ordered(table, column, NOTHING_ANSWERED), nan=NOTHING).astype(np.int64)
+            every_row = np.nan_to_num(_ordered(table, column, EMPTY_MAPPING), nan=NOTHING).astype(np.int64)
             rare = _rare_value(sides, _ascending(column))
             return replace(column, rare=rare if rare == _rare_value(every_row, _ascending(column)) else "")
         return column

@@ -32,7 +32,7 @@ from bflnode.fl.tables.schemas.columns import (
     text_of,
 )
 from bflnode.fl.tables.schemas.findings import are_many
-from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED
+from bflnode.fl.tables.schemas.mapping import EMPTY_MAPPING
 from bflnode.fl.tables.schemas.persons import MAX_CATEGORY_VALUES, count_persons, is_personal, likely_persons
 from bflnode.fl.tables.schemas.schema import LATEST_VERSION, Schema
 from bflnode.fl.tables.schemas.schema_text import schema_text, toml_key, toml_value
@@ -242,11 +242,11 @@ def _is_binary(own: Column) -> bool:
 
 
 def _leakage_warnings(table: Table, schema: Schema) -> dict[str, str]:
-    inputs = (translated(table, column, NOTHING_ANSWERED) for column in schema.columns)
+    inputs = (translated(table, column, EMPTY_MAPPING) for column in schema.columns)
     if schema.numeric_target is not None:
-        target = translated(table, schema.numeric_target, NOTHING_ANSWERED)
+        target = translated(table, schema.numeric_target, EMPTY_MAPPING)
         return {found.column.name: numeric_leakage_warning(found, target) for found in inputs}
-    labels, _ = translated_labels(table, schema, NOTHING_ANSWERED)
+    labels, _ = translated_labels(table, schema, EMPTY_MAPPING)
     return {found.column.name: leakage_warning(found, labels, schema.target) for found in inputs}
 
 

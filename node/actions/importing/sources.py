@@ -20,9 +20,9 @@ from bflnode.node.ingest.source import (
     DataRequirements,
     DataSource,
     fitting_task,
-    learnt_by_loop,
-    learnt_by_module,
     load_options,
+    loop_requirements,
+    module_requirements,
 )
 from bflnode.node.ingest.summary import schema_blob, summary
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -42,9 +42,9 @@ def task_inputs(home: Home, reference: str) -> tuple[DataRequirements, bool]:
             return DataRequirements(task["name"], None, ()), False
         model = query_model(reader, task)
     if model.manifest.module is not None:
-        return learnt_by_module(task["name"], model.manifest.module), False
+        return module_requirements(task["name"], model.manifest.module), False
     if model.manifest.loop is not None:
-        return learnt_by_loop(task["name"], model.manifest.loop), False
+        return loop_requirements(task["name"], model.manifest.loop), False
     keys = ("schema", "plain_manifest" if terms.get("plain_manifest") else "manifest")
     schema, manifest = (BlobId(bytes.fromhex(terms.get(key, "")) or NO_BLOB) for key in keys)
     names = (() if manifest == NO_BLOB else model.manifest.class_names) or tuple(terms.get("class_names", ()))

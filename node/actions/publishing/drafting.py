@@ -71,7 +71,7 @@ def draft_task(
         dataset: the one whose input record a built-in model publishes, or whose size selects a table's model.
 
     Raises:
-        OrderError: the settings conflict, or their files cannot be used.
+        TaskSettingsError: the settings conflict, or their files cannot be used.
         OperationError: the chain needs an upgrade, or lacks a task or a result that the settings name.
     """
     if site is not None and not settings.needs_code_approval:

@@ -22,7 +22,7 @@ def with_site_accounts(reader: Reader, home: Home, settings: TaskSettings) -> Ta
     """The settings with each site's present account in place of its name, id prefix or earlier key.
 
     Raises:
-        OrderError: a site is not a member, or is listed twice.
+        TaskSettingsError: a site is not a member, or is listed twice.
     """
     if not settings.sites:
         return settings

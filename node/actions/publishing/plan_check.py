@@ -17,12 +17,12 @@ from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.workers.aggregation.sum_planning import sum_task
 
-from .site_data import OwnData, fitting_data
+from .site_data import RequesterData, fitting_data
 
 NO_DATASET = "No local dataset fits this task, so the plan was not tried against the disclosure checks."
 
 
-def trial_notes(home: Home, order: Draft, dataset: str = "") -> Iterator[str]:
+def check_notes(home: Home, order: Draft, dataset: str = "") -> Iterator[str]:
     """The analyses of a draft that the disclosure checks would or might stop, judged by the requester's dataset."""
     profile = profile_of(order.body)
     if profile.has_model or not profile.needs_exact_consent or not order.schema:
@@ -47,7 +47,7 @@ def trial_notes(home: Home, order: Draft, dataset: str = "") -> Iterator[str]:
         )
 
 
-def _findings(task: SumTask, overlaps: Overlaps, own: OwnData, min_cell: int) -> Iterator[str]:
+def _findings(task: SumTask, overlaps: Overlaps, own: RequesterData, min_cell: int) -> Iterator[str]:
     stopped = set()
     for analysis in task.analyses():
         effects = [effect for effect in analysis_effects(own.rows, analysis) if effect.is_stated]

@@ -294,7 +294,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "unprotected_files": [name for name in files if name not in (INITIAL_MODEL, "manifest", "plan")],
         "obstacle": "",
         "candidate_names": {},
-        **found,  # type: ignore[typeddict-item]  # `OwnDataset.amend` adds the optional `dataset_choice`
+        **found,  # type: ignore[typeddict-item]  # `RequesterDataset.amend` adds the optional `dataset_choice`
     }
     plan["obstacle"] = chain_obstacle(edition) or _account_obstacle(plan)
     return plan

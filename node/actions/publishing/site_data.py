@@ -16,7 +16,7 @@ from bflnode.node.tasks.publish import Draft
 
 
 @dataclass(frozen=True, slots=True)
-class OwnData:
+class RequesterData:
     """A dataset that fits a draft. For a registered table, `rows` is the view that `derived` makes of `stored`."""
 
     name: str
@@ -25,7 +25,7 @@ class OwnData:
     derived: Derivation | None = None
 
 
-def fitting_data(home: Home, order: Draft, preferred: str = "") -> Iterator[OwnData]:
+def fitting_data(home: Home, order: Draft, preferred: str = "") -> Iterator[RequesterData]:
     """The datasets with rows for a draft on tables; first the `preferred` one, or the one with the task's name.
 
     A view is derived in memory, as the schema may not be stored yet.
@@ -37,11 +37,11 @@ def fitting_data(home: Home, order: Draft, preferred: str = "") -> Iterator[OwnD
             if known.is_table:
                 derived = derivation(Schema.from_bytes(known.dictionary), Schema.from_bytes(order.schema))
                 table = load_shard(path)
-                own = OwnData(name, table, view_of(table, derived), derived)
+                own = RequesterData(name, table, view_of(table, derived), derived)
             elif known.misfit(order.body.specification, order.body.terms):
                 continue
             else:
                 shard = load_shard(path, exact=not profile_of(order.body).has_model)
-                own = OwnData(name, shard, shard)
+                own = RequesterData(name, shard, shard)
             if len(own.rows.train):
                 yield own

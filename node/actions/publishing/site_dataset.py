@@ -69,7 +69,7 @@ class DataRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class OwnDataset:
+class RequesterDataset:
     """The outcome of `review_dataset`.
 
     Attributes:
@@ -147,24 +147,24 @@ class OwnDataset:
 
 def review_dataset(
     reader: Reader, home: Home, order: Draft, request: DataRequest, is_attempt: IsAttempt | None = None
-) -> OwnDataset:
+) -> RequesterDataset:
     """Choose this site's dataset for a draft, and check it as an approval would. Binds nothing."""
     names = DatasetStore.of(home).names()
     has_choice = bool(request.dataset) or len(names) > 1
     if not (has_choice or (names and order.body.terms.epsilon_milli)):
-        return OwnDataset()
+        return RequesterDataset()
     if not has_choice:
         try:
-            return _with_budget(OwnDataset(), *draft_context(reader, home, order, is_attempt)[:3])
+            return _with_budget(RequesterDataset(), *draft_context(reader, home, order, is_attempt)[:3])
         except HomeError, OperationError:  # a damaged privacy ledger prevents an approval, but no publication
-            return OwnDataset()
+            return RequesterDataset()
     gate, context, task, attempts = draft_context(reader, home, order, is_attempt)
     if not context.is_client or task.refusal == NOT_NAMED:
-        return OwnDataset()
+        return RequesterDataset()
     if task.id != DRAFT_ID and (bound_dataset(home, task.key) or not task.is_open):
-        return OwnDataset(warning=other_binding_text(home, task.key, request.dataset))
+        return RequesterDataset(warning=other_binding_text(home, task.key, request.dataset))
     if request.asks_owner and needed_embedding(gate, context, task, request.dataset):
-        return OwnDataset()  # the approval makes the dataset
+        return RequesterDataset()  # the approval makes the dataset
     own = replace(_reviewed(gate, context, task, request), attempts=attempts)
     own = _with_budget(own, gate, context, task)
     return replace(own, classes_warning=_classes_warning(gate.store, task, order, own.dataset))
@@ -194,7 +194,7 @@ def other_binding_text(home: Home, task: str, dataset: str) -> str:
     return f"task {short(task)} is already bound to dataset {bound}, and keeps it: publish a new task to use {dataset}"
 
 
-def _reviewed(gate: Gate, context: GateContext, task: TaskView, request: DataRequest) -> OwnDataset:
+def _reviewed(gate: Gate, context: GateContext, task: TaskView, request: DataRequest) -> RequesterDataset:
     choice = choose_dataset(gate, context, task, request.dataset)
     joins_unasked = context.is_automatic and bool(choice.dataset) and not choice.refusal
     if request.is_approving and not (choice.is_fixed or joins_unasked):
@@ -203,15 +203,15 @@ def _reviewed(gate: Gate, context: GateContext, task: TaskView, request: DataReq
     if not (choice.is_fixed or joins_unasked or request.is_approving):
         # A later approval chooses. Only a refusal that keeps an automatic node out is news.
         is_blocked = context.is_automatic and choice.reason == TASK_NAME and _refusal(gate, context, task, choice)
-        return OwnDataset(warning=_warning(choice.dataset, is_blocked) if is_blocked else "")
+        return RequesterDataset(warning=_warning(choice.dataset, is_blocked) if is_blocked else "")
     if choice.options and request.ask is not None:
         choice = choose_dataset(gate, context, task, request.ask(choice.options))
     elif choice.options and not joins_unasked and request.asks_owner:
-        return OwnDataset(obstacle=str(SeveralDatasetsError(choice.options)))
+        return RequesterDataset(obstacle=str(SeveralDatasetsError(choice.options)))
     if not choice.dataset:
-        return OwnDataset()
+        return RequesterDataset()
     refusal = _refusal(gate, context, task, choice, asks_owner=request.asks_owner)
-    own = OwnDataset(choice, is_settled=choice.is_fixed or (request.is_approving and not refusal))
+    own = RequesterDataset(choice, is_settled=choice.is_fixed or (request.is_approving and not refusal))
     if not refusal:
         return own
     takes_part = request.is_approving or (context.is_automatic and not task.profile.needs_code_approval)
@@ -220,7 +220,7 @@ def _reviewed(gate: Gate, context: GateContext, task: TaskView, request: DataReq
     return replace(own, warning=_warning(choice.dataset, refusal))
 
 
-def _with_budget(own: OwnDataset, gate: Gate, context: GateContext, task: TaskView) -> OwnDataset:
+def _with_budget(own: RequesterDataset, gate: Gate, context: GateContext, task: TaskView) -> RequesterDataset:
     """Add the budget of the chosen dataset, or else of the one that an approval would propose."""
     if not (task.is_private and context.is_client and task.id == DRAFT_ID):
         return own

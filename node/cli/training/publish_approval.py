@@ -43,7 +43,7 @@ def recipe_samples(home: Home, recipe: Path, dataset: str) -> Path | None:
         raise CommandError(f"{_ACTION}: {error}") from error
 
 
-def plan_own_approval(
+def plan_publisher_approval(
     reader: Reader, home: Home, order: Draft, options: dict[str, Any], recipe: Path | None, is_attempt: IsAttempt
 ) -> ApprovalPlan | str:
     """The approval that will follow the publication, or the reason why no consent allows it."""

@@ -50,7 +50,7 @@ from .task_result import task_result
 if TYPE_CHECKING:
     from bflnode.consensus.chain.transaction import TaskRegister
     from bflnode.consensus.codec.types import Hash
-    from bflnode.node.actions.publishing.site_dataset import OwnDataset
+    from bflnode.node.actions.publishing.site_dataset import RequesterDataset
     from bflnode.node.api import chain_types, learning_types
     from bflnode.node.config.home import Home
     from bflnode.node.owner.approval_plan import ApprovalPlan
@@ -303,13 +303,13 @@ def task_publish(
         planned = agreed = None
         if options["approve"]:
             chosen = {**options, **approval, "name": approval["name"] or own.dataset}
-            planned = publish_approval.plan_own_approval(reader, home, order, chosen, recipe, is_attempt)
+            planned = publish_approval.plan_publisher_approval(reader, home, order, chosen, recipe, is_attempt)
         if dry_run:
             from bflnode.node.actions.publishing.outlook import outlook_notes
-            from bflnode.node.actions.publishing.plan_check import trial_notes
+            from bflnode.node.actions.publishing.plan_check import check_notes
 
             plan["notes"] += outlook_notes(home, order, own.dataset)
-            plan["notes"] += trial_notes(home, order, own.dataset)
+            plan["notes"] += check_notes(home, order, own.dataset)
             if planned is not None:
                 publish_approval.amend(plan, planned)
             emit(plan, as_json, render_plan)
@@ -345,7 +345,7 @@ def _publish(
     order: "Draft",
     repetition: "Repetition",
     *,
-    own: "OwnDataset",
+    own: "RequesterDataset",
     wait: bool,
     is_new: bool,
 ) -> dict[str, Any]:

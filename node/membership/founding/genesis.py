@@ -76,7 +76,7 @@ def found(agreement: Agreement, given: Iterable[SignedMember]) -> Founded:
 
     Raises:
         FoundingError: some are missing, contradict each other, or agreed to something else.
-        OrderError: the network file asks for what can't be learnt.
+        TaskSettingsError: the network file asks for what can't be learnt.
     """
     members = _checked_members(agreement, given)
     task = _draft(agreement, members)

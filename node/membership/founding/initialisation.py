@@ -35,8 +35,8 @@ from bflnode.node.ingest.source import (
     DataSource,
     fitting_task,
     own_folder,
-    read_own_data,
     read_shard,
+    read_site_data,
     tasks_of,
 )
 from bflnode.node.ingest.summary import TABLE
@@ -349,14 +349,14 @@ def _source(wanted: NewHome, founding: FoundingFile | None) -> DataSource:
 def _own_data(
     wanted: NewHome, source: DataSource, tasks: tuple[DataRequirements, ...], progress: Progress
 ) -> tuple[Shard | None, str | None, tuple[str, ...]]:
-    """Read the own data, as `read_own_data` does, and check the test set."""
+    """Read the own data, as `read_site_data` does, and check the test set."""
     beside_genesis = wanted.genesis.parent / "test.npz"  # in the folder of a testnet
     in_its_home = wanted.genesis.parent.parent / "data" / "test.npz"
     tests = [beside_genesis, in_its_home]
     if wanted.test_set is not None:
         tests.insert(0, wanted.test_set)
         fitting_task(read_shard(wanted.test_set), tasks, str(wanted.test_set), FOR_LATER_TASKS)
-    return read_own_data(source, tasks, tests, FOR_LATER_TASKS, progress)
+    return read_site_data(source, tasks, tests, FOR_LATER_TASKS, progress)
 
 
 def _founders_network_key(wanted: NewHome, founding: FoundingFile | None, key: AccountKey | None) -> bytes | None:

@@ -31,8 +31,8 @@ from bflnode.node.ingest.source import (
     data_requirements,
     fitting_task,
     own_folder,
-    read_own_data,
     read_shard,
+    read_site_data,
 )
 from bflnode.node.ingest.summary import TABLE, shown, summary
 from bflnode.node.owner.importing import store_dataset
@@ -243,7 +243,7 @@ def founders_data(
         table = replace(source.table, target=source.table.target or network.target)
         source = replace(source, table=table, text=source.text or network.text)
     source = for_founding_task(source, Schema.from_bytes(schema) if schema else None, "in the network file")
-    shard, _, names = read_own_data(source, [learnt], (), "", progress)
+    shard, _, names = read_site_data(source, [learnt], (), "", progress)
     return shard, names
 
 

@@ -275,7 +275,7 @@ def read_agreement(path: Path, kind: type[NetworkFile] = NetworkFile) -> Agreeme
 
     Raises:
         TomlFileError: it can't be read, or something in it is unknown, missing or out of range.
-        OrderError: it asks for what can't be learnt.
+        TaskSettingsError: it asks for what can't be learnt.
     """
     is_kept_copy = path == Home(path.parent.parent).network_file
     version = 1 if is_kept_copy else LATEST_VERSION  # only a copy from when 1 was the default does not state it
@@ -341,7 +341,7 @@ def founding_task(
         rows: the sum of the dataset sizes in the member files, which selects a table's default model.
 
     Raises:
-        OrderError: no task can be built from the settings.
+        TaskSettingsError: no task can be built from the settings.
     """
     expected = min(max(participants, network.min_participants or 1), network.max_participants or MAX_CLIENTS)
     defaults = {"participants": expected, "seed": seed}

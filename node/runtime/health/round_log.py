@@ -16,7 +16,7 @@ from bflnode.consensus.chain.task import Exclusion, SettledClient, SettledRound,
 from bflnode.consensus.chain.terms import Pay
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
-from bflnode.consensus.economy.reputation import POINT, TaskConduct, advanced, earned, present_entry, shown_by
+from bflnode.consensus.economy.reputation import POINT, TaskConduct, advanced, earned, present_entry, task_conduct
 from bflnode.consensus.economy.reputation_history import stored_shapley_values
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import last_settled
@@ -173,7 +173,7 @@ class RoundLog:
             return
         points, advance = earned(entry) / POINT, advanced(entry) / POINT
         text = f"reputation score {points + advance:.2f} ({points:g} earned, {advance:.2f} newcomer credit)"
-        if shown_by(state, task, stored_shapley_values(state, task.id)).get(self._account) is TaskConduct.NOTHING:
+        if task_conduct(state, task, stored_shapley_values(state, task.id)).get(self._account) is TaskConduct.NOTHING:
             text += f"; no point, because this node {neutral_reason(state, task, self._account)}"
         ROUND_LOGGER.info("task %d has ended: %s", task.number, text)
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from bflnode.fl.recipes import RecipeConfig, RecipeError
-from bflnode.fl.recipes.check_steps import trial_device
+from bflnode.fl.recipes.check_steps import check_device
 from bflnode.fl.recipes.own_model import run_on_module
 from bflnode.fl.train.own_check import batch_loss, live_device, site_batch_loss
 from bflnode.node.config.home import Home
@@ -58,7 +58,7 @@ def compare_with_live(
     with (
         long_step(report, "running the recipe on that batch, as a site would"),
         RecipeStore.for_task(home).trial(folder, readable=readable) as installation,
-        trial_device(installation) as device,
+        check_device(installation) as device,
     ):
         try:
             response, _ = run_on_module(installation, site_batch_loss, RecipeConfig(device=device), data, tensors)

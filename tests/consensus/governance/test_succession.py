@@ -8,8 +8,8 @@ from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.transaction import Action, ActionKind
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.consensus.economy.payout_check import due_values, first_wrong, stated_values
-from bflnode.consensus.economy.reputation import TaskConduct, present_entry, shown_by
+from bflnode.consensus.economy.payout_check import due_values, first_mismatch, stated_values
+from bflnode.consensus.economy.reputation import TaskConduct, present_entry, task_conduct
 from bflnode.consensus.economy.reputation_history import noted_tasks, steps
 from bflnode.consensus.state.membership import lineage, pool_amount
 from bflnode.consensus.state.tables import ACCOUNTS
@@ -114,7 +114,7 @@ def test_heirs_inherit_open_tasks_pending_pay_and_reputation() -> None:
     first, second = (share.amount for share in shares if share and share.amount)
     centre = valuation_of(harness).centre_income * (valuation_of(harness).centres[0] == harness.account(client))
     assert harness.balance(client) == before + first + second + centre
-    assert first_wrong(due_values(harness.tree, harness.task), stated_values(harness.tree, harness.task)) is None
+    assert first_mismatch(due_values(harness.tree, harness.task), stated_values(harness.tree, harness.task)) is None
     owner, account = (harness.account(replace_key(harness, actor)) for actor in (requester, client))
     expected = ReputationEntry(good=1, bad=0, tasks=1, noted=1)
     assert present_entry(harness.tree, owner, account) == expected
@@ -142,7 +142,7 @@ def test_unchanged_rounds_of_a_replaced_key_count_once_from_edition_8(edition, p
     pot = valuation_of(harness).pot
     assert pot > 0
     assert pay == [pot * rounds // (paid_rounds + 6) for rounds in (paid_rounds, 2, 4)]
-    assert shown_by(harness.tree, harness.task, None)[harness.account(heir)] is shown
+    assert task_conduct(harness.tree, harness.task, None)[harness.account(heir)] is shown
 
 
 def test_heir_of_a_key_that_has_revealed_joins_the_pinned_cohort() -> None:

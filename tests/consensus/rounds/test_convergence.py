@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.consensus.chain.task import Exclusion, Phase, TaskStatus
 from bflnode.consensus.economy.cluster_pay import bfln_payout
-from bflnode.consensus.economy.payout_check import due_round, due_values, first_wrong, stated_round, stated_values
+from bflnode.consensus.economy.payout_check import due_round, due_values, first_mismatch, stated_round, stated_values
 from bflnode.consensus.state.task_tables import SHAPLEY_VALUES
 from bflnode.node.queries.rewards import explain
 from bflnode.node.queries.task_remarks import round_remarks, task_remarks
@@ -46,7 +46,7 @@ def play(harness, models, output=None, actors=None):
             harness.sign(harness.actor(harness.round.aggregator), replace(body, outputs=(output,) * len(body.outputs)))
         )
     settled, task = harness.play_round(), harness.task
-    assert first_wrong(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
+    assert first_mismatch(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
     return settled
 
 
@@ -142,7 +142,7 @@ def test_with_shapley_pay_only_new_models_have_worth():
         harness.block(*value_answers(harness))
     worths = [SHAPLEY_VALUES.get(harness.tree, harness.task_id + harness.account(actor)) for actor in range(3)]
     assert [(worth.value > 0, worth.amount > 0) for worth in worths] == [(False, False), (True, True), (True, True)]
-    assert first_wrong(due_values(harness.tree, harness.task), stated_values(harness.tree, harness.task)) is None
+    assert first_mismatch(due_values(harness.tree, harness.task), stated_values(harness.tree, harness.task)) is None
     assert explained(harness, settled, 1)["reputation"]["clients"] == 2
 
 

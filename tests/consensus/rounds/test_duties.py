@@ -33,7 +33,7 @@ from bflnode.consensus.state.task_tables import (
     ReputationEntry,
     ShapleyEvaluation,
     Stage,
-    book_key,
+    reputation_key,
 )
 from bflnode.consensus.state.tree import StateView
 from tests.consensus.harness import Harness, at_phase, opened
@@ -88,7 +88,7 @@ def test_who_is_barred_by_a_requester_owes_no_registration_for_its_contracts() -
     view = StateView(harness.tree)
     TASKS.put(view, harness.task_id, replace(harness.task, terms=BFLN_TERMS, requester=requester))
     assert len(duties(harness.genesis, view, account, has_credential=False)) == 1
-    REPUTATIONS.put(view, book_key(requester, account), ReputationEntry(good=0, bad=2, tasks=2, noted=0))
+    REPUTATIONS.put(view, reputation_key(requester, account), ReputationEntry(good=0, bad=2, tasks=2, noted=0))
     assert duties(harness.genesis, view, account, has_credential=False) == ()
 
 

@@ -10,7 +10,7 @@ from bflnode.consensus.chain.terms import Election
 from bflnode.consensus.chain.transaction import Fault, TaskAccept, TaskCancel, TaskPublish, TaskUnseal
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import TOKEN, BlobId
-from bflnode.consensus.economy.payout_check import due_round, first_wrong, stated_round
+from bflnode.consensus.economy.payout_check import due_round, first_mismatch, stated_round
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.ledger import next_deadline_ms
 from bflnode.consensus.rounds.cacc_packing_queue import packing_queue
@@ -237,7 +237,7 @@ def test_the_audit_of_a_round_whose_reward_is_too_small_to_share_finds_nothing_w
         else:
             harness.step()
     task, settled = harness.task, harness.settled(1)
-    assert first_wrong(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
+    assert first_mismatch(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
 
 
 @pytest.mark.parametrize("election", Election)

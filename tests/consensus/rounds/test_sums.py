@@ -20,7 +20,7 @@ from bflnode.consensus.chain.transaction import (
 from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.record_json import format_record, parse_record
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.economy.payout_check import due_round, first_wrong, stated_round
+from bflnode.consensus.economy.payout_check import due_round, first_mismatch, stated_round
 from bflnode.consensus.rounds.duties import MaskUpdate, ReleaseUpdate
 from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.consensus.state.tables import ABSTENTIONS
@@ -134,7 +134,7 @@ def test_a_released_round_is_never_masked_again():
         vote(harness, ALL[:3])
     lost = harness.settled(2)
     assert (lost.aggregation, [client.gross > 0 for client in lost.clients]) == (None, [True, True, True, False])
-    assert first_wrong(due_round(harness.task.specification, harness.task.terms, lost), stated_round(lost)) is None
+    assert first_mismatch(due_round(harness.task.specification, harness.task.terms, lost), stated_round(lost)) is None
     assert (harness.slot.number, len(harness.round.clients), harness.round.state) == (3, 3, blob("state", 1))
     harness.block(harness.register(3))
     assert harness.participant(3).base == blob("model", 1)

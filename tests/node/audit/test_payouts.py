@@ -12,7 +12,7 @@ import pytest
 from bflnode.consensus.chain.task import SettledRound, TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.records import Record
-from bflnode.consensus.economy.payout_check import due_round, due_values, first_wrong, stated_round, stated_values
+from bflnode.consensus.economy.payout_check import due_round, due_values, first_mismatch, stated_round, stated_values
 from bflnode.consensus.economy.shapley import packed, unpacked
 from bflnode.consensus.state.tables import SETTLED, TASKS, settled_key
 from bflnode.consensus.state.task_tables import SHAPLEY_VALUES, VALUATIONS, ShapleyEvaluation
@@ -214,12 +214,12 @@ def test_what_was_paid_before_a_snapshot_is_checked_by_the_formula(
 def test_the_formula_alone_finds_a_changed_amount_from_the_state(valued: Harness) -> None:
     """Whoever has no blocks can still check what they say."""
     view, task, account = StateView(valued.tree), valued.task, valued.account(0)
-    assert first_wrong(due_values(view, task), stated_values(view, task)) is None
+    assert first_mismatch(due_values(view, task), stated_values(view, task)) is None
     settled = valued.settled(1)
-    assert first_wrong(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
+    assert first_mismatch(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
 
     richer = first_client(standing=500)(settled)
-    wrong = first_wrong(due_round(task.specification, task.terms, richer), stated_round(richer))
+    wrong = first_mismatch(due_round(task.specification, task.terms, richer), stated_round(richer))
     assert wrong is not None
     assert wrong.name == f"share of {account_text(settled.clients[0].account)}"
 
@@ -230,7 +230,7 @@ def test_the_formula_alone_finds_a_changed_amount_from_the_state(valued: Harness
 
 
 def value_fault(reader: StateReader, harness: Harness) -> str:
-    wrong = first_wrong(due_values(reader, harness.task), stated_values(reader, harness.task))
+    wrong = first_mismatch(due_values(reader, harness.task), stated_values(reader, harness.task))
     return "" if wrong is None else wrong.name
 
 

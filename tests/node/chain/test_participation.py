@@ -13,7 +13,7 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.economy.reputation import NEW
 from bflnode.consensus.rounds.registration import BROKEN_TO_LEAVE, register
 from bflnode.consensus.state.tables import PARTICIPANTS, participant_key
-from bflnode.consensus.state.task_tables import REPUTATIONS, book_key
+from bflnode.consensus.state.task_tables import REPUTATIONS, reputation_key
 from bflnode.node.chain.participation import awaited_sites, registration_refusal
 from bflnode.node.cli.console.task_report import render_task
 from bflnode.node.queries.tasks import Roster, task_json
@@ -41,7 +41,7 @@ def test_a_refusal_is_predicted_exactly_when_consensus_refuses(cohort, fault):
     known = replace(PARTICIPANTS.get(work.view, key), is_leaving=True)
     PARTICIPANTS.put(work.view, key, replace(known, reputation=BROKEN_TO_LEAVE) if fault == "broken" else known)
     if fault == "barred":
-        REPUTATIONS.put(work.view, book_key(task.requester, account), replace(NEW, bad=100))
+        REPUTATIONS.put(work.view, reputation_key(task.requester, account), replace(NEW, bad=100))
     histogram = (known.samples,) + (0,) * (task.specification.classes - 1)
     predicted, is_refused = registration_refusal(work.view, task, account), False
     try:

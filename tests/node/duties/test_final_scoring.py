@@ -364,7 +364,7 @@ async def test_an_early_backup_is_named_and_scored_again_for_the_owner_only(home
     assert f"from round 1, but the task has reached round {ROUNDS}" in early["cautions"][0]
     async with running([home]) as [node]:
         site = await scored(node)
-        public = PublicMethods(node, "")._inspector.model()
+        public = PublicMethods(node, "")._queries.model()
     assert early["applied"] in map(identity, site["scores"])
     assert (early["applied"]["round"], site["served"]) == (1, "local-only")
     assert ("site" in public, public["cautions"], early["applied"]["id"] in str(public)) == (False, [], False)

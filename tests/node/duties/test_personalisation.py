@@ -220,7 +220,7 @@ async def test_a_lost_worker_is_replaced_and_a_lasting_failure_postpones_the_rou
 
         async def failing(job, on_progress):
             if isinstance(job, PersonalJob) and next(fails, True):
-                raise WorkerError("the trainer process was killed")
+                raise WorkerError("the worker process was killed")
             return await execute(job, on_progress)
 
         monkeypatch.setattr(node.workers, "_execute", failing)
@@ -230,7 +230,7 @@ async def test_a_lost_worker_is_replaced_and_a_lasting_failure_postpones_the_rou
             assert (site["status"], site["postponed"]) == ("scored", ["personalised"])
             assert f"Warning from a: {POSTPONED_PERSONALISATION}" in site_warnings({"a": site})
             [problem] = node.evaluation_problems()
-            assert "is postponed: the trainer process was killed" in problem
+            assert "is postponed: the worker process was killed" in problem
             said = (await by_command(node, "model", "eval", "--prior")).stderr
             assert ("postponed" in said, "waiting" in said) == (True, False)
             assert not node.duty_runner.personaliser.is_behind()

@@ -249,7 +249,7 @@ async def test_the_retry_after_a_crash_also_outlasts_its_attempt(tmp_path, monke
 
         async def crash_then_be_late():
             if count[AggregateJob] == 1:
-                raise WorkerError("the trainer process ended")
+                raise WorkerError("the worker process ended")
             await until(node, lambda: is_aggregating(node, 1))
 
         count = count_jobs(node, monkeypatch, crash_then_be_late)

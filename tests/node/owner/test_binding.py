@@ -139,7 +139,7 @@ async def test_automatic_approval_trains_on_the_named_dataset_then_on_the_namesa
             assert text in " ".join(shown.output.split())
         assert (await answer(node, "journal", "--task", "other"))[0]["dataset_choice"] == BY_ORDER
         assert (await answer(node, "data", "report"))["report"]["uses"][-1]["dataset_choice"] == BY_ORDER
-        assert "current" not in str(PublicMethods(node, "")._inspector.model(task="other"))
+        assert "current" not in str(PublicMethods(node, "")._queries.model(task="other"))
 
 
 @pytest.mark.slow

@@ -14,7 +14,7 @@ from bflnode.node.queries import peers
 from bflnode.node.queries.reader import connect
 from bflnode.node.queries.rounds import wait_json
 from bflnode.node.queries.tasks import Roster
-from bflnode.node.rpc.public import _ChainInspector
+from bflnode.node.rpc.public import _PublicQueries
 from bflnode.node.runtime.health.last_seen import Sighting, store_sightings
 from bflnode.node.support.clock import now_ms
 from tests.consensus.deciding import RETIRE, decision, grant, member, new_actor
@@ -48,7 +48,7 @@ def test_a_stopped_node_lists_arrivals_unsigned_decisions_and_unanswered_tasks(t
     with connect(named_home(tmp_path, harness)) as reader:
         store_decision(Home(tmp_path), reader.decisions(), draft)
         table = reader.members()
-        without_home = peers.stored_members(_ChainInspector(reader._inspector))
+        without_home = peers.stored_members(_PublicQueries(reader._queries))
 
     public = {"north": [], "east": ["task"], "south": ["task"], "west": ["task"], "site4": ["arrival", "task"]}
     assert pending(table) == public | {"south": ["decision", "task"], "west": ["decision", "task"]}

@@ -14,7 +14,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.rounds.duties import AcceptTask, Admit, Register
 from bflnode.consensus.state.tables import PARTICIPANTS, TASKS, participant_key
-from bflnode.consensus.state.task_tables import REPUTATIONS, ReputationEntry, book_key
+from bflnode.consensus.state.task_tables import REPUTATIONS, ReputationEntry, reputation_key
 from bflnode.consensus.state.tree import StateView
 from bflnode.node.config.settings import Tasks
 from bflnode.node.privacy.ledger import Approval, Event, LedgerEntry, PrivacyLedger
@@ -34,7 +34,7 @@ def reason(settings: dict[str, Any], *, terms: Terms | None = BFLN_TERMS, is_kno
     task = replace(task, specification=replace(task.specification, clients_start=4, rho=2))
     TASKS.put(view, task.id, task)
     if is_known:
-        REPUTATIONS.put(view, book_key(requester, account), ReputationEntry(good=0, bad=0, tasks=1, noted=0))
+        REPUTATIONS.put(view, reputation_key(requester, account), ReputationEntry(good=0, bad=0, tasks=1, noted=0))
     policy = TaskPolicy(Tasks(**{"automatic": True, **settings}), account)
     duty = Register(task.id, task.specification, task.terms)
     chosen = policy.chosen(view, (Admit(), duty))

@@ -38,7 +38,7 @@ def test_only_other_source_code_changes_the_stamp(module: Path) -> None:
 async def test_no_worker_starts_after_an_update_in_place(module: Path, tmp_path: Path) -> None:
     start = worker_starter()
     module.write_text("release = 10\n")
-    with pytest.raises(WorkerError, match="starts no trainer process: restart the node"):
+    with pytest.raises(WorkerError, match="starts no worker process: restart the node"):
         await start(tmp_path / "socket", tmp_path / "log")
 
 

@@ -1,4 +1,4 @@
-"""Real trainer processes on simulated GPUs."""
+"""Real worker processes on simulated GPUs."""
 
 from contextlib import AsyncExitStack
 from dataclasses import replace

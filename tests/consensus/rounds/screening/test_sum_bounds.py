@@ -13,7 +13,7 @@ from bflnode.consensus.chain.task import Exclusion, TaskStatus
 from bflnode.consensus.chain.terms import Pay, Screen, screen_of, terms_in_force, unsupported_term
 from bflnode.consensus.chain.transaction import Commit, ScreenedAggregate, ScreenedSum, SumOutcome
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.economy.payout_check import due_round, first_wrong, stated_round
+from bflnode.consensus.economy.payout_check import due_round, first_mismatch, stated_round
 from bflnode.consensus.rounds.screening.sum_bounds import max_persons, vector_verdict
 from bflnode.fl.dp.accounting import task_cost
 from bflnode.node.privacy.gate import MIN_ROUND_SHARE
@@ -58,7 +58,7 @@ def play(harness, measurements, outcome=SumOutcome.CONTINUES):
     harness.block(claim(harness, measurements, outcome))
     harness.block(*(harness.attest(actor) for actor in sums.ALL))
     settled, task = harness.settled(number), harness.task
-    assert first_wrong(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
+    assert first_mismatch(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
     return settled
 
 

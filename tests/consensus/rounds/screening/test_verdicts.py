@@ -14,7 +14,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, Screen, screen_of, terms_in_f
 from bflnode.consensus.chain.transaction import Fault, ScreenedAggregate, Upgrade
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.economy.payout_check import due_round, first_wrong, stated_round
+from bflnode.consensus.economy.payout_check import due_round, first_mismatch, stated_round
 from bflnode.consensus.economy.reputation import present_entry
 from bflnode.consensus.rounds.screening.verdicts import MEDIAN_CLIP_MULTIPLE, context_for, screen_updates
 from bflnode.consensus.state.tables import SETTLED, settled_key
@@ -126,7 +126,7 @@ def claim(harness, norms, agreements=None):
 def play(harness, norms, agreements=None):
     harness.block(claim(harness, norms, agreements))
     settled, task = harness.play_round(), harness.task
-    assert first_wrong(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
+    assert first_mismatch(due_round(task.specification, task.terms, settled), stated_round(settled)) is None
     return settled
 
 

@@ -11,7 +11,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.checks.checking import Checked, checked
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
-from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, ColumnMapping
+from bflnode.fl.tables.schemas.mapping import EMPTY_MAPPING, ColumnMapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import Reading, Table
 from bflnode.node.ingest.mapping_file import add_to_mapping
@@ -43,7 +43,7 @@ def site(**changed: object) -> Table:
     return table_of(**{name: values for name, values in columns.items() if values is not None})
 
 
-def check(answers: ColumnMapping = NOTHING_ANSWERED, **changed: object) -> Checked:
+def check(answers: ColumnMapping = EMPTY_MAPPING, **changed: object) -> Checked:
     return checked(site(**changed), SCHEMA, answers)
 
 

@@ -20,7 +20,7 @@ from bflnode.fl.data.samples import DatasetError, Shard, read_npz
 from bflnode.fl.data.splitting import all_records, subkey, unit_hashes
 from bflnode.fl.support.text_file import parse_json
 
-from .tables import Trace, row_values, trace_shard
+from .table_matching import Trace, row_values, trace_shard
 
 _ARRAYS = ("about", "people", "records", "rows")
 

@@ -18,7 +18,7 @@ from bflnode.fl.support.bulk import sorted_distinct
 from bflnode.fl.tables.schemas.persons import BLANK, hash_identifiers, is_named_identifier
 from bflnode.fl.tables.values.table import Table
 
-from .tables import Trace, trace_shard, trace_table
+from .table_matching import Trace, trace_shard, trace_table
 
 
 @dataclass(frozen=True, eq=False)

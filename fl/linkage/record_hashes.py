@@ -7,7 +7,7 @@ import numpy as np
 from bflnode.fl.data.samples import Shard, content_digest
 from bflnode.fl.data.splitting import all_records
 
-from .tables import Tokens, Trace, row_values
+from .table_matching import Tokens, Trace, row_values
 
 Columns = tuple[tuple[str, ...], ...]
 """The names of each column that a hash covers; none for images, texts and arrays."""

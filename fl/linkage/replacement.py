@@ -14,7 +14,7 @@ from bflnode.fl.data.splitting import all_records
 from bflnode.fl.tables.values.table import name_key
 
 from .people import People
-from .tables import linked_rows
+from .table_matching import linked_rows
 
 
 class Replacement:

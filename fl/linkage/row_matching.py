@@ -12,7 +12,7 @@ from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.values.table import Column, Kind
 
 from .people import People
-from .tables import Tokens, linked_values
+from .table_matching import Tokens, linked_values
 
 NOBODY = -1
 """The owner of a row that belongs to none of the people who are searched for."""

@@ -11,7 +11,7 @@ from bflnode.node.api.errors import UnreachableError
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration, shard_path
-from bflnode.node.ingest.summary import SUFFIX, recipe_input, summary
+from bflnode.node.ingest.datasets import SUFFIX, recipe_input, summary
 from bflnode.node.owner.approvals import load_gate
 from bflnode.node.owner.setup import genesis_context
 from bflnode.node.privacy.context import GateContext

@@ -11,7 +11,7 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.schemas.schema import LATEST_VERSION, Schema
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import schema_blob, summary
+from bflnode.node.ingest.datasets import schema_blob, summary
 from bflnode.node.membership.founding.founding_file import read_founding_file
 
 from .datasets import open_datasets

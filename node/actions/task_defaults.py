@@ -7,7 +7,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema, schema_beside
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.membership.founding.founding_file import read_founding_file
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.tasks.builder import TaskSettingsError

@@ -19,7 +19,7 @@ from bflnode.node.api.selection_types import BEST
 from bflnode.node.chain.decision_file import DecisionFile
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.findings.label_status import LabelStatus, label_status, status_text
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.membership.decisions import review
 from bflnode.node.membership.decisions.pending import awaits_signature, decision_key, stored_decisions
 from bflnode.node.membership.decisions.sent import SentDecisions

@@ -14,8 +14,8 @@ from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.tables.schemas.labels import doubtful_classes
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.ingest.recipes import RecipeStore
-from bflnode.node.ingest.summary import summary
 from bflnode.node.journal import Journal
 from bflnode.node.models.stored_models import RESTORE_ADVICE, DamagedModelError, stored_models
 from bflnode.node.owner.lost_files import has_lost_entries, release_holds

@@ -23,8 +23,8 @@ from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.recipes.module_samples import module_samples
 from bflnode.fl.tensors.weights import check_weights, stored_table
+from bflnode.node.ingest.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.ingest.recipes import RecipeStore
-from bflnode.node.ingest.summary import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.task_model import validation_obstacle
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.handle import JobError

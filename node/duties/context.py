@@ -22,8 +22,8 @@ from bflnode.fl.data.splitting import subkey
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.support.threads import ordered_map
 from bflnode.node.config.home import HomeError
+from bflnode.node.ingest.datasets import DatasetFiles, data_salt
 from bflnode.node.ingest.recipes import RecipeFailedError
-from bflnode.node.ingest.summary import DatasetFiles, data_salt
 from bflnode.node.journal import Journal
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.p2p.peers import Peers
@@ -60,7 +60,7 @@ class DutyContext:
     journal: Journal
     shard: Path
     sets: Path
-    """Folder of data besides `shard`; see `ingest.summary`."""
+    """Folder of data besides `shard`; see `ingest.datasets`."""
     scratch: Path
     device: str
     gate: Gate

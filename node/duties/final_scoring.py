@@ -30,7 +30,7 @@ from bflnode.node.chain.task_history import TaskHistory, recent_tasks
 from bflnode.node.chain.task_result import best_model, description_files, has_stopped_training
 from bflnode.node.config.home import HomeError
 from bflnode.node.findings.label_warnings import DATASET_PREFIX, record_warning, remedy_text
-from bflnode.node.ingest.summary import recipe_input, summary
+from bflnode.node.ingest.datasets import recipe_input, summary
 from bflnode.node.models.final_scores import (
     FinalScores,
     Outcome,

@@ -30,7 +30,7 @@ from bflnode.node.findings.label_warnings import (
     record_warning,
     remedy_text,
 )
-from bflnode.node.ingest.summary import recipe_input, summary
+from bflnode.node.ingest.datasets import recipe_input, summary
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.gate import ReleasePlan
 from bflnode.node.privacy.ledger import Event

@@ -29,7 +29,7 @@ from bflnode.fl.support.devices import cpu_fallback
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.api.site_model_types import LOCAL_ONLY
 from bflnode.node.config.home import HomeError
-from bflnode.node.ingest.summary import recipe_input, summary
+from bflnode.node.ingest.datasets import recipe_input, summary
 from bflnode.node.models.pending_baselines import PendingRound, add_pending, pending_rounds, remove_pending
 from bflnode.node.models.personal_models import keep_baseline
 from bflnode.node.models.postponement import postpone, resume

@@ -27,7 +27,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.node.api.site_model_types import PERSONALISED
 from bflnode.node.config.home import HomeError
-from bflnode.node.ingest.summary import recipe_input
+from bflnode.node.ingest.datasets import recipe_input
 from bflnode.node.models.pending_personalisation import (
     PendingFile,
     PendingPersonalisation,

@@ -11,7 +11,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, selection_of
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.rounds.duties import MaskUpdate, Train
 from bflnode.fl.models.task_model import manifest_bytes
-from bflnode.node.ingest.summary import recipe_input
+from bflnode.node.ingest.datasets import recipe_input
 from bflnode.node.privacy.outputs.masking import MaskingClient
 from bflnode.node.privacy.outputs.metric_reports import NoReportError, Reporter, ReportPlan
 from bflnode.node.task_profile import Personalisation, profile_of

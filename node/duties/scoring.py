@@ -27,7 +27,7 @@ from bflnode.node.api.site_model_types import PERSONALISED
 from bflnode.node.api.wait_types import WorkItem
 from bflnode.node.chain.live import Chain
 from bflnode.node.chain.task_history import recent_tasks
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.models.final_scores import is_update_withdrawn
 from bflnode.node.models.pending_personalisation import awaited_pending
 from bflnode.node.models.personal_models import personal_memory

@@ -22,7 +22,7 @@ from bflnode.consensus.economy.shapley import Coalition, agree, coalitions, is_c
 from bflnode.consensus.economy.shapley_phases import players
 from bflnode.consensus.rounds.duties import JudgeLosses, ValueModels
 from bflnode.fl.models.task_model import manifest_bytes
-from bflnode.node.ingest.summary import MAX_SAMPLE_FILES_BYTES
+from bflnode.node.ingest.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.tasks.sizing import AGGREGATED_BYTES_PER_MS
 from bflnode.node.workers.aggregation.coalitions import (

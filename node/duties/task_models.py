@@ -21,8 +21,8 @@ from bflnode.fl.models.task_model import TaskModel, carries_counts, compressed_f
 from bflnode.fl.recipes.installation import SECRET_SEEDS, Installation
 from bflnode.fl.sums.task import SumTask
 from bflnode.node.config.home import HomeError
+from bflnode.node.ingest.datasets import recipe_input
 from bflnode.node.ingest.recipes import RecipeStore
-from bflnode.node.ingest.summary import recipe_input
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.models.site_inputs import has_record
 from bflnode.node.privacy.gate import ReleasePlan

@@ -13,7 +13,7 @@ from bflnode.consensus.rounds.clustering.base_models import FIRST_EXCLUSION_ROUN
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.held import HeldFiles, ensure_folder

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from bflnode.fl.data.samples import DatasetError
 
-from .summary import summary
+from .datasets import summary
 
 
 def choice_note(name: str, datasets: Mapping[str, Path], budgets: Mapping[str, str] | None = None) -> str:

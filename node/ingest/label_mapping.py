@@ -13,7 +13,7 @@ from bflnode.fl.data.samples import DatasetError, Shard, numbered_classes, print
 from bflnode.fl.data.splitting import units_per_label
 from bflnode.fl.models.architectures import Architecture
 
-from .summary import Summary, shown, summary
+from .datasets import Summary, shown, summary
 
 _Match = tuple[dict[int, int], tuple[str, ...]]
 """The new label of each label that occurs, and the new class names; no names if the data stays as it is."""

@@ -12,8 +12,8 @@ from bflnode.fl.tables.views.derivation import NotDerivableError, derivation, li
 from bflnode.fl.tables.views.roles import names_outside, offered
 from bflnode.node.config.home import HomeError
 
+from .datasets import TABLE
 from .source import DataSource
-from .summary import TABLE
 
 
 class NoDictionaryError(DatasetError):

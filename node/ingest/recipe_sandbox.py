@@ -17,7 +17,7 @@ from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import load_configuration, shard_path
 from bflnode.storage.durable import matching_paths
 
-from .summary import SUFFIX, summary
+from .datasets import SUFFIX, summary
 
 _SECRET_VARIABLES = ("BFLNODE_PASSPHRASE_FILE", "BFLNODE_RPC_TOKEN_FILE", "CREDENTIALS_DIRECTORY")
 

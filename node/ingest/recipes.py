@@ -45,8 +45,8 @@ from bflnode.node.support.private_files import make_private_folder
 from bflnode.storage.durable import is_present, matching_paths, sync_folder, sync_tree, write_durably
 from bflnode.storage.errors import disk_errors
 
+from .datasets import SUFFIX, recipe_input, summary
 from .recipe_sandbox import ModelBuildError, home_sandbox
-from .summary import SUFFIX, recipe_input, summary
 
 NodeConfig = Mapping[str, bool | int | float | str]
 

@@ -26,8 +26,8 @@ from bflnode.fl.tables.views.export_changes import ExportChanges, Reversal, expo
 from bflnode.node.config.home import HomeError
 from bflnode.storage.durable import is_regular_file
 
+from .datasets import IMAGES, TABLE, shown
 from .source import DataSource
-from .summary import IMAGES, TABLE, shown
 
 
 class Replacement:

@@ -23,8 +23,8 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.task_model import plain_manifest_id
 from bflnode.node.task_profile import task_profile
 
+from .datasets import FOLDER, IMAGES, NEEDS_SCHEMA, OTHER_SCHEMA, TABLE, summary_of
 from .label_mapping import in_network_classes, own_names
-from .summary import FOLDER, IMAGES, NEEDS_SCHEMA, OTHER_SCHEMA, TABLE, summary_of
 
 FOR_LATER_TASKS = "; for a task that was published later, add the data to the new home with `bflnode data add`"
 """What else to do with data that fits no task of the genesis, on a chain that has contracts."""

@@ -8,7 +8,7 @@ from typing import Any
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.ingest.summary import DatasetFiles, Summary, summary
+from bflnode.node.ingest.datasets import DatasetFiles, Summary, summary
 from bflnode.node.privacy.dataset_choices import advance_choice
 from bflnode.node.privacy.datasets.store import encoding_digest
 from bflnode.node.privacy.ledger import LedgerEntry, PrivacyLedger

@@ -34,7 +34,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import InvalidWeights, parse, serialize
 from bflnode.node.api.errors import InspectionError, missing_manifest
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.support.formatting import without_password
 from bflnode.node.task_profile import defines_inputs
 

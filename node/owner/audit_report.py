@@ -16,7 +16,7 @@ from bflnode.consensus.codec.types import ChainId, Signature
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.dp.accounting import DELTA, epsilon_at
 from bflnode.node.api.learning_types import Json
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.privacy.accounting.budget import last_registration, missing_rounds, recovered_cost, unrecorded_cost
 from bflnode.node.privacy.budget_text import MECHANISM
 from bflnode.node.privacy.checks import policy_obstacle

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from bflnode.fl.data.overlap import shared_units
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.datasets.lost_exports import LostExport, persons_obstacle, used_elsewhere
 from bflnode.node.privacy.datasets.store import DatasetStore, budget_name

@@ -13,8 +13,8 @@ from bflnode.fl.images.listing import list_images
 from bflnode.fl.tables.schemas.stored_mapping import StoredMapping, entry_names
 from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import Home
+from bflnode.node.ingest.datasets import IMAGES
 from bflnode.node.ingest.source import DataSource
-from bflnode.node.ingest.summary import IMAGES
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.image_sources import ImageSource, has_lost_people, image_sources
 from bflnode.node.privacy.datasets.store import DatasetStore

@@ -22,8 +22,8 @@ from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.recipes.learner import with_module
 from bflnode.fl.tables.views.derivation import NotOfferedError
 from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.ingest.datasets import data_commitment, summary, uniform_histogram
 from bflnode.node.ingest.recipes import RecipeStore
-from bflnode.node.ingest.summary import data_commitment, summary, uniform_histogram
 from bflnode.node.privacy.accounting.budget import balance, last_registration, models_cost, unrecorded_count_cost
 from bflnode.node.privacy.actors import current_actor
 from bflnode.node.privacy.context import GateContext, TaskView

@@ -8,7 +8,7 @@ from bflnode.consensus.rounds.screening.sum_bounds import max_persons
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.home import HomeError
 from bflnode.node.findings.screening import GROWTH_REMEDY
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.context import GateContext
 from bflnode.node.privacy.gate import Gate

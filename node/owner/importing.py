@@ -10,8 +10,8 @@ from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.linkage.people import People
 from bflnode.fl.tables.views.content import has_same_rows
 from bflnode.fl.tables.views.keys import NO_IDENTIFIER_WARNING
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.ingest.source import DataSource
-from bflnode.node.ingest.summary import summary
 from bflnode.node.models.pending_personalisation import load_pending, tasks_with_pending_files
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.fitted_models import fitted_persons, kept_model_warnings

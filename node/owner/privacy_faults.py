@@ -12,7 +12,7 @@ from bflnode.fl.recipes.installation import SECRET_SEEDS
 from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.testnet_file import has_seeded_division
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.privacy.context import NO_TASK, GateContext
 from bflnode.node.privacy.datasets.people import Holder, Match
 from bflnode.node.privacy.datasets.store import DatasetStore

@@ -16,7 +16,7 @@ from bflnode.fl.loaders.options import TEST_SHARE
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Training, change_settings, load_configuration
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.privacy.context import NO_TASK, ContextReader, GateContext, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.consent import needed_consents

@@ -7,7 +7,7 @@ from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.data.samples import numbered_classes
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import SHOWN_CLASSES, summary
+from bflnode.node.ingest.datasets import SHOWN_CLASSES, summary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.support.formatting import printable
 

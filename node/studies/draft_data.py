@@ -10,8 +10,8 @@ from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.node.actions.datasets import require_code_access
 from bflnode.node.config.home import Home, expanded
+from bflnode.node.ingest.datasets import SUFFIX, recipe_input, summary
 from bflnode.node.ingest.recipes import RecipeStore
-from bflnode.node.ingest.summary import SUFFIX, recipe_input, summary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.storage.errors import disk_errors

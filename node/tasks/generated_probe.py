@@ -56,7 +56,7 @@ def _image_shape(shape: tuple[int, ...]) -> tuple[int, int, int] | None:
 
 
 def _samples(shape: tuple[int, int, int], psi: int) -> tuple[Inputs, Labels]:
-    from bflnode.node.ingest.summary import MAX_SAMPLE_FILES_BYTES
+    from bflnode.node.ingest.datasets import MAX_SAMPLE_FILES_BYTES
 
     count = min(PROBES * psi, MAX_SAMPLE_FILES_BYTES // 4 // (prod(shape) + 8))
     images = generated_images(shape, count)

@@ -13,7 +13,7 @@ from bflnode.fl.recipes import RecipeConfig, RecipeError
 from bflnode.fl.recipes.check_steps import TIME_LIMIT_S, check_device
 from bflnode.fl.recipes.input_call import find_inputs
 from bflnode.fl.recipes.learner import RecipeLearner
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 
 MIN_PERSONS = 10
 """A mean of fewer persons' samples says too much about each."""

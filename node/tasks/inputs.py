@@ -19,7 +19,7 @@ from bflnode.fl.images.intensity import Intensity, common_range
 from bflnode.fl.loaders.datasets import load, read_records
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 
 from .builder import Spelling, TaskSettingsError, toml_spelling
 from .task_file import TaskSettings

@@ -17,7 +17,7 @@ from bflnode.fl.support.progress import Progress, silent
 from bflnode.node.config.account_names import Names, known_names, namesakes
 from bflnode.node.config.home import Home, HomeError, read_genesis, read_seed
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.ingest.summary import FOLDER, TABLE, kind_of
+from bflnode.node.ingest.datasets import FOLDER, TABLE, kind_of
 from bflnode.node.membership.founding.first_member import check_member_name
 from bflnode.node.membership.founding.home_setup import HomeSetup
 from bflnode.node.membership.founding.initialisation import Initialised, NewHome, initialise

@@ -21,8 +21,8 @@ from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.recipes.process import interpreter
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, expanded
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.ingest.recipes import RecipeStore
-from bflnode.node.ingest.summary import summary
 from bflnode.node.support.wait_notices import Notify
 from bflnode.node.task_model import model_of
 from bflnode.node.tasks.builder import TaskSettingsError

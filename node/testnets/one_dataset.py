@@ -28,8 +28,8 @@ from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.testnet_homes import OWN_DATA
+from bflnode.node.ingest.datasets import IMAGES, TABLE, kind_and_place
 from bflnode.node.ingest.source import DataSource
-from bflnode.node.ingest.summary import IMAGES, TABLE, kind_and_place
 from bflnode.node.membership.founding.network_file import TrialFile, read_agreement
 from bflnode.node.membership.founding.sites import (
     NETWORK_FILE,

@@ -24,8 +24,8 @@ from bflnode.fl.loaders.own_split import own_split
 from bflnode.fl.support.anonymous_file import anonymous_file
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.mapping import NO_UNIT
+from bflnode.node.ingest.datasets import FOLDER, TABLE, kind_and_place, shown
 from bflnode.node.ingest.examples import explicit_source, split_source
-from bflnode.node.ingest.summary import FOLDER, TABLE, kind_and_place, shown
 from bflnode.node.membership.founding.network_file import MAX_NAME, MOST_FOUNDERS, common_classes
 from bflnode.node.membership.founding.sites import TAKEN_FOLDERS
 

@@ -39,7 +39,7 @@ from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.loaders import datasets
 from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.fl.train.settings import SiteTraining
-from bflnode.node.ingest.summary import data_commitment, summary
+from bflnode.node.ingest.datasets import data_commitment, summary
 from bflnode.node.keys.sealing import open_sealed
 from bflnode.node.tasks.publish import Draft, build_draft
 from bflnode.node.tasks.task_file import TaskFile

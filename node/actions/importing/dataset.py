@@ -20,10 +20,10 @@ from bflnode.node.actions.task_defaults import genesis_schema
 from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import Home
 from bflnode.node.ingest.dataset_choice import choice_note
+from bflnode.node.ingest.datasets import IMAGES, TABLE
 from bflnode.node.ingest.offers import NoDictionaryError, with_offered_columns
 from bflnode.node.ingest.replacement import Replacement
 from bflnode.node.ingest.source import DataSource, own_folder
-from bflnode.node.ingest.summary import IMAGES, TABLE
 from bflnode.node.owner.audit_report import policy_json
 from bflnode.node.owner.importing import source_people, store_dataset, with_inherited_unit
 from bflnode.node.owner.inheritance import RelatedDatasets

@@ -1,8 +1,8 @@
 """Reads an export for a new privacy budget like the site's earlier exports."""
 
+from bflnode.node.ingest.datasets import TABLE
 from bflnode.node.ingest.replacement import Replacement
 from bflnode.node.ingest.source import DataSource
-from bflnode.node.ingest.summary import TABLE
 from bflnode.node.owner.inheritance import RelatedDatasets
 from bflnode.node.privacy.datasets.people import file_people
 from bflnode.node.privacy.datasets.store import DatasetStore

@@ -15,6 +15,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.roles import as_table, dictionary_of, offered
 from bflnode.node.actions.errors import OperationError
 from bflnode.node.config.home import Home
+from bflnode.node.ingest.datasets import schema_blob, summary
 from bflnode.node.ingest.label_mapping import in_network_classes
 from bflnode.node.ingest.source import (
     DataRequirements,
@@ -24,7 +25,6 @@ from bflnode.node.ingest.source import (
     loop_requirements,
     module_requirements,
 )
-from bflnode.node.ingest.summary import schema_blob, summary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.manifests import query_model
 from bflnode.node.queries.reader import open_reader

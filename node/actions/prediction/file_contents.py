@@ -6,7 +6,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.node.api.learning_types import Model
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.models.model_files import own_module
 from bflnode.node.models.site_additions import SITE_SCALING, file_record
 from bflnode.node.models.site_inputs import site_inputs

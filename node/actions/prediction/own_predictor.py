@@ -43,8 +43,8 @@ from bflnode.node.api.site_model_types import BEST_MODEL, GLOBAL, LOCAL_ONLY
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.ingest.datasets import read_data, recipe_input
 from bflnode.node.ingest.recipes import RecipeStore
-from bflnode.node.ingest.summary import read_data, recipe_input
 from bflnode.node.models.class_sources import class_name_files
 from bflnode.node.models.model_files import (
     assumes_equal_rates,

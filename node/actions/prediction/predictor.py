@@ -23,7 +23,7 @@ from bflnode.node.actions.errors import OperationError
 from bflnode.node.api.learning_types import Model
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SHARED, AppliedModel
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import OTHER_SCHEMA, summary_of
+from bflnode.node.ingest.datasets import OTHER_SCHEMA, summary_of
 from bflnode.node.models.model_files import (
     assumes_equal_rates,
     checked_model,

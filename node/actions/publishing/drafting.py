@@ -43,7 +43,7 @@ from .named_sites import with_site_accounts
 from .propensity import with_propensity_models
 from .publish import require_current_edition
 from .recorded_draft import with_input_record
-from .site_data import fitting_data
+from .requester_data import fitting_data
 
 
 def draft_task(

@@ -12,7 +12,7 @@ from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.task_file import MILLI
 
-from .site_data import fitting_data
+from .requester_data import fitting_data
 
 NO_DATASET = (
     "No local dataset fits this task, so there is no forecast of whether it beats training alone. Sites with "

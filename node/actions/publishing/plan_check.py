@@ -17,7 +17,7 @@ from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.workers.aggregation.sum_planning import sum_task
 
-from .site_data import RequesterData, fitting_data
+from .requester_data import RequesterData, fitting_data
 
 NO_DATASET = "No local dataset fits this task, so the plan was not tried against the disclosure checks."
 

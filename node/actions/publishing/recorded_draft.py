@@ -12,7 +12,7 @@ from bflnode.fl.models.model_file import read_model
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE
 from bflnode.node.actions.datasets import require_code_access
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.task_model import stated_plain_manifest

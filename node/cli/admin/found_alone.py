@@ -119,7 +119,7 @@ def _found(home: "Home", request: JoinRequest) -> dict[str, Any]:
 def _with_dictionary(home: "Home", request: JoinRequest) -> "NewHome":
     """The home, with the given or drafted data dictionary. A founder without data can give one too."""
     from bflnode.fl.tables.schemas.schema_text import read_schema
-    from bflnode.node.ingest.summary import TABLE
+    from bflnode.node.ingest.datasets import TABLE
 
     from .trial_home import trial_home
 

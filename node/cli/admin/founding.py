@@ -188,8 +188,8 @@ def _write(output: Path, text: str) -> None:
 def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.loaders.options import LoadOptions
+    from bflnode.node.ingest.datasets import TABLE, kind_and_place, read_data
     from bflnode.node.ingest.examples import explicit_source
-    from bflnode.node.ingest.summary import TABLE, kind_and_place, read_data
     from bflnode.node.membership.founding.network_file import (
         SOME_FOUNDERS,
         draft_for_model,
@@ -228,7 +228,7 @@ def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
 def _label_options(data: str, model: dict[str, str], given: dict[str, Any]) -> "LabelOptions":
     """The labels table of images. It is each site's own, so its columns are no setting of the network."""
     from bflnode.fl.images.labels import NO_LABELS, LabelOptions
-    from bflnode.node.ingest.summary import IMAGES, kind_and_place
+    from bflnode.node.ingest.datasets import IMAGES, kind_and_place
 
     labels = LabelOptions(table=given.get("labels"), image_column=given.get("image_column") or "")
     if not data.endswith(".toml") and model.keys().isdisjoint(("recipe", "text")) and kind_and_place(data)[0] == IMAGES:
@@ -244,7 +244,7 @@ def _model_settings(
     """The draft's settings for an encoder, with the dataset's classes, or for a recipe, with its initial model."""
     from dataclasses import replace
 
-    from bflnode.node.ingest.summary import kind_and_place
+    from bflnode.node.ingest.datasets import kind_and_place
     from bflnode.node.membership.founding.sites import model_settings
     from bflnode.node.tasks.builder import TaskSettingsError
     from bflnode.node.tasks.declared import declared_settings

@@ -274,7 +274,7 @@ def _person_column(home: "Home") -> str:
     from bflnode.consensus.chain.terms import NO_BLOB
     from bflnode.fl.data.samples import DatasetError
     from bflnode.node.config.settings import load_configuration, shard_path
-    from bflnode.node.ingest.summary import summary
+    from bflnode.node.ingest.datasets import summary
 
     try:
         found = summary(shard_path(home, load_configuration(home)))

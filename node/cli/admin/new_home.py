@@ -99,7 +99,7 @@ def host_only(_context: click.Context, _option: click.Parameter, host: str | Non
 def dataset_fields(data: str | None, reading: Mapping[str, Any], near: Path) -> dict[str, Any]:
     """The fields of `NewHome` for `--data` and `DATA_OPTIONS`. A schema is looked for beside the file `near`."""
     from bflnode.fl.data.samples import DatasetError
-    from bflnode.node.ingest.summary import kind_and_place
+    from bflnode.node.ingest.datasets import kind_and_place
 
     try:
         kind_and_path = None if data is None else kind_and_place(data)
@@ -302,7 +302,7 @@ def dataset_json(home: "Home", context: "GateContext") -> dict[str, Any]:
     """The encoder, folder, offered columns and policy of the new home's dataset."""
     from bflnode.fl.data.text_flags import stored_text_warnings
     from bflnode.node.config.dataset_names import FIRST
-    from bflnode.node.ingest.summary import summary
+    from bflnode.node.ingest.datasets import summary
     from bflnode.node.owner.audit_report import policy_json
     from bflnode.node.privacy.datasets.store import DatasetStore
     from bflnode.node.privacy.gate import Gate

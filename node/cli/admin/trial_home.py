@@ -19,7 +19,7 @@ from bflnode.fl.tables.views.roles import names_outside, offered
 from bflnode.node.cli.console.options import CommandError
 from bflnode.node.cli.console.output import notify, paragraph, printable
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.ingest.summary import IMAGES, TABLE, kind_and_place
+from bflnode.node.ingest.datasets import IMAGES, TABLE, kind_and_place
 from bflnode.node.membership.founding.initialisation import NewHome
 from bflnode.node.testnets.trial_task import Trial, read_trial
 

@@ -54,7 +54,7 @@ def dataset_name(home: "Home", reference: str) -> str:
         CommandError: the path is not a registered dataset. Importing it is a step of its own, with a policy.
     """
     from bflnode.fl.data.samples import DatasetError
-    from bflnode.node.ingest.summary import summary
+    from bflnode.node.ingest.datasets import summary
     from bflnode.node.privacy.datasets.store import DatasetStore
 
     if not os.access(reference, os.F_OK) or reference in (store := DatasetStore.of(home)).names():

@@ -37,7 +37,7 @@ from .questions import ask_same_people, has_terminal
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
-    from bflnode.node.ingest.summary import DatasetFiles, Summary
+    from bflnode.node.ingest.datasets import DatasetFiles, Summary
     from bflnode.node.privacy.context import GateContext
     from bflnode.node.privacy.datasets.store import DatasetStore
 
@@ -72,7 +72,7 @@ def data_list(home: "Home", as_json: bool) -> None:
 
 def _list_data(home: "Home", as_json: bool) -> None:
     from bflnode.fl.data.samples import DatasetError
-    from bflnode.node.ingest.summary import summary
+    from bflnode.node.ingest.datasets import summary
     from bflnode.node.owner.audit_report import policy_json
     from bflnode.node.privacy.datasets.lost_exports import persons_obstacle
 
@@ -239,7 +239,7 @@ def data_add(
     from bflnode.fl.data.text_flags import stored_text_warnings
     from bflnode.node.actions.importing.dataset import NewDataset, check_choices, import_dataset
     from bflnode.node.config.settings import load_configuration
-    from bflnode.node.ingest.summary import summary
+    from bflnode.node.ingest.datasets import summary
 
     encoder, (columns, exclude) = table.pop("encoder", ""), pop_offer(table)
     new_persons, confirms_loss = table.pop("new_persons", False), table.pop("confirm_lost", False)
@@ -301,7 +301,7 @@ def _input_shape(text: str | None) -> tuple[int, int, int] | None:
 
 def _place(source: str) -> tuple[str, Path | None]:
     from bflnode.fl.data.samples import DatasetError
-    from bflnode.node.ingest.summary import kind_and_place
+    from bflnode.node.ingest.datasets import kind_and_place
 
     try:
         return kind_and_place(source)
@@ -373,7 +373,7 @@ def data_remove(name: str, home: "Home", as_json: bool) -> None:
 def data_sets(home: "Home") -> "DatasetFiles":
     """The data sets of a home."""
     from bflnode.node.config.settings import load_configuration, shard_path
-    from bflnode.node.ingest.summary import DatasetFiles
+    from bflnode.node.ingest.datasets import DatasetFiles
 
     return DatasetFiles(shard_path(home.require(), load_configuration(home)), home.data_sets)
 

@@ -53,8 +53,8 @@ def parse_source(data: tuple[str, Path | None] | None, classes: str | None, near
     """
     from bflnode.fl.images.labels import NO_LABELS, LabelOptions
     from bflnode.fl.tables.loading import TableOptions
+    from bflnode.node.ingest.datasets import IMAGES, TABLE
     from bflnode.node.ingest.source import DataSource
-    from bflnode.node.ingest.summary import IMAGES, TABLE
 
     kind, text = data and data[0], given.pop("text", "")
     labels = LabelOptions(table=given.pop("labels", None), image_column=given.pop("image_column", ""))

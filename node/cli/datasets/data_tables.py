@@ -8,7 +8,7 @@ import click
 from bflnode.node.cli.console.options import Function
 
 if TYPE_CHECKING:
-    from bflnode.node.ingest.summary import Summary
+    from bflnode.node.ingest.datasets import Summary
 
 STORED = "dataset:"
 """Begins a source that names a dataset of the same home."""

@@ -432,8 +432,8 @@ def _trial_data(home: "Home", source: str, *, is_sandboxed: bool, is_default: bo
     from bflnode.fl.loaders.options import LoadOptions
     from bflnode.node.actions.datasets import require_code_access
     from bflnode.node.config.home import expanded
+    from bflnode.node.ingest.datasets import SUFFIX, read_data, recipe_input, summary
     from bflnode.node.ingest.examples import EXAMPLES, PREFIX, announce_own_data, is_node_folder
-    from bflnode.node.ingest.summary import SUFFIX, read_data, recipe_input, summary
     from bflnode.node.privacy.datasets.store import DatasetStore
     from bflnode.storage.durable import is_regular_file
 

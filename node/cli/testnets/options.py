@@ -70,8 +70,8 @@ class _DataSource(OwnPath):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """The path, or the text of a source that names its kind."""
         from bflnode.fl.loaders.datasets import KINDS
+        from bflnode.node.ingest.datasets import FOLDER
         from bflnode.node.ingest.examples import PREFIX
-        from bflnode.node.ingest.summary import FOLDER
 
         kind, colon, _ = str(value).partition(":")
         if isinstance(value, str) and value in KINDS:  # `kind_and_place` chooses between the kind and a path
@@ -517,7 +517,7 @@ def _refuse_misplaced(given: Mapping[str, Any], source: str) -> None:
 def _data_fields(source: str, alpha: float) -> dict[str, Any]:
     """The fields for `--data` without `--dataset`. A public dataset's kind stands for that option."""
     from bflnode.fl.data.samples import DatasetError
-    from bflnode.node.ingest.summary import FOLDER, IMAGES, TABLE, kind_and_place, kind_of
+    from bflnode.node.ingest.datasets import FOLDER, IMAGES, TABLE, kind_and_place, kind_of
 
     try:
         kind, path = kind_and_place(source)

@@ -246,7 +246,7 @@ def _read_labelled(home: "Home", found: "learning_types.Model", source: str, tex
     from bflnode.fl.loaders.options import LoadOptions
     from bflnode.fl.tables.loading import TableOptions
     from bflnode.node.actions.prediction.predictor import trained_model
-    from bflnode.node.ingest.summary import read_data, summary_of
+    from bflnode.node.ingest.datasets import read_data, summary_of
 
     model = trained_model(found)
     options = LoadOptions(
@@ -282,7 +282,7 @@ def _read_by_record(
     `read` reads them by the rules for imported data.
     """
     from bflnode.node.actions.prediction.predictor_inputs import predictor_inputs
-    from bflnode.node.ingest.summary import IMAGES, kind_and_place
+    from bflnode.node.ingest.datasets import IMAGES, kind_and_place
     from bflnode.node.privacy.datasets.store import DatasetStore
 
     is_dataset = not Path(source).exists() and source in DatasetStore.of(home).names()
@@ -296,7 +296,7 @@ def _read_by_record(
 def _warn_of_differences(predictor: "Predictor", source: str) -> None:
     """Other data may need the local dataset's column mapping."""
     from bflnode.fl.tables.schemas.mapping import mapping_beside
-    from bflnode.node.ingest.summary import TABLE, kind_and_place
+    from bflnode.node.ingest.datasets import TABLE, kind_and_place
 
     kind, path = kind_and_place(source)
     has_mapping = predictor.dataset is not None and bool(predictor.dataset.answers)

@@ -14,7 +14,7 @@ from click.core import ParameterSource
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.node.actions.publishing.quote import PublicationReview
-from bflnode.node.actions.publishing.site_dataset import DRAFT_ID, draft_context
+from bflnode.node.actions.publishing.requester_dataset import DRAFT_ID, draft_context
 from bflnode.node.chain.unconfirmed import IsAttempt
 from bflnode.node.cli.console.options import CommandError
 from bflnode.node.cli.console.output import facts, printable

@@ -17,7 +17,7 @@ from bflnode.node.cli.console.recipe_settings import parse_assignment
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.toml_file import TomlFileError, first_fault, parse_table, read_bytes
-from bflnode.node.ingest.summary import SHOWN_CLASSES, shown, summary
+from bflnode.node.ingest.datasets import SHOWN_CLASSES, shown, summary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.studies.errors import SettingsError
 from bflnode.node.studies.repeats.call import Call

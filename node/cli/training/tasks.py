@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.actions.publishing.site_dataset import DataRequest
+from bflnode.node.actions.publishing.requester_dataset import DataRequest
 from bflnode.node.api.errors import NO_TASKS
 from bflnode.node.api.learning_types import ENDED
 from bflnode.node.cli.console.advice import with_home
@@ -50,7 +50,7 @@ from .task_result import task_result
 if TYPE_CHECKING:
     from bflnode.consensus.chain.transaction import TaskRegister
     from bflnode.consensus.codec.types import Hash
-    from bflnode.node.actions.publishing.site_dataset import RequesterDataset
+    from bflnode.node.actions.publishing.requester_dataset import RequesterDataset
     from bflnode.node.api import chain_types, learning_types
     from bflnode.node.config.home import Home
     from bflnode.node.owner.approval_plan import ApprovalPlan
@@ -261,8 +261,8 @@ def task_publish(
     """
     from bflnode.node.actions.publishing.publish import require_publishable
     from bflnode.node.actions.publishing.quote import unprotected_text
+    from bflnode.node.actions.publishing.requester_dataset import review_dataset
     from bflnode.node.actions.publishing.review import review_draft
-    from bflnode.node.actions.publishing.site_dataset import review_dataset
     from bflnode.node.cli.console.recipe_settings import parse_assignment
     from bflnode.node.cli.console.task_report import render_plan
     from bflnode.node.config.home import expanded

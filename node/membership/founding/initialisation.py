@@ -28,6 +28,7 @@ from bflnode.fl.tables.views.derivation import NotDerivableError, derivation
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import KEY_MODE, Home, HomeError, make_home, read_account_key, read_genesis
 from bflnode.node.config.settings import initialise_settings
+from bflnode.node.ingest.datasets import TABLE
 from bflnode.node.ingest.offers import for_founding_task
 from bflnode.node.ingest.source import (
     FOR_LATER_TASKS,
@@ -39,7 +40,6 @@ from bflnode.node.ingest.source import (
     read_site_data,
     tasks_of,
 )
-from bflnode.node.ingest.summary import TABLE
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.owner.importing import store_dataset
 from bflnode.node.owner.setup import genesis_context

@@ -22,6 +22,7 @@ from bflnode.fl.tables.views.export_changes import ExportChanges
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError, make_home, read_secret_key, require_private_disk
 from bflnode.node.config.settings import PeerToPeer, initialise_settings
+from bflnode.node.ingest.datasets import TABLE, shown, summary
 from bflnode.node.ingest.label_mapping import own_names
 from bflnode.node.ingest.offers import for_founding_task
 from bflnode.node.ingest.replacement import Replacement
@@ -34,7 +35,6 @@ from bflnode.node.ingest.source import (
     read_shard,
     read_site_data,
 )
-from bflnode.node.ingest.summary import TABLE, shown, summary
 from bflnode.node.owner.importing import store_dataset
 from bflnode.node.owner.setup import founding_context, member_rows, set_approval
 from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on, is_wildcard

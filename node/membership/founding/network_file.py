@@ -26,7 +26,7 @@ from bflnode.consensus.codec.types import MAX_CLIENTS, Hash
 from bflnode.fl.aggregate.paa_prototypes import SampleLimits, parse_samples
 from bflnode.fl.data.class_names import in_ascii, unknown
 from bflnode.fl.data.samples import Shard, numbered_classes
-from bflnode.fl.linkage.tables import Tokens
+from bflnode.fl.linkage.table_matching import Tokens
 from bflnode.fl.models import architectures
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.sums.gam.budget import DEFAULT_ROUNDS as GAM_ROUNDS
@@ -39,7 +39,7 @@ from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.config.account_names import name_fault, namesakes
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
-from bflnode.node.ingest.summary import MAX_SAMPLE_FILES_BYTES
+from bflnode.node.ingest.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.privacy.outputs.supplied_files import SuppliedFiles
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import RECIPE_PHASE_MS, TaskSettingsError, fit_on_chain

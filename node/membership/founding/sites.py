@@ -46,8 +46,8 @@ from bflnode.fl.tables.values.table import Table, name_key
 from bflnode.fl.tables.views.derivation import listed
 from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
+from bflnode.node.ingest.datasets import FOLDER, IMAGES, TABLE, kind_of, shown
 from bflnode.node.ingest.source import DataSource
-from bflnode.node.ingest.summary import FOLDER, IMAGES, TABLE, kind_of, shown
 from bflnode.node.models.next_step import tree_depth
 from bflnode.node.tasks.builder import Spelling, toml_spelling
 from bflnode.node.tasks.conflicts import check_model_settings

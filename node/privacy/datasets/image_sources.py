@@ -20,8 +20,8 @@ from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.images.listing import TABLE_SUFFIXES
 from bflnode.fl.tables.schemas.mapping import mapping_beside
 from bflnode.node.config.home import KEY_MODE
+from bflnode.node.ingest.datasets import IMAGES
 from bflnode.node.ingest.source import DataSource
-from bflnode.node.ingest.summary import IMAGES
 from bflnode.node.privacy.ledger import WITHDRAWAL_NOTE, Event, LedgerEntry
 from bflnode.node.support.private_files import make_private_folder
 from bflnode.storage.durable import write_durably

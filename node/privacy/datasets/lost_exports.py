@@ -15,7 +15,7 @@ from bflnode.fl.data.overlap import fingerprints, shared_records, shared_units, 
 from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.linkage.row_matching import NOBODY, without_rows
 from bflnode.node.config.dataset_names import FIRST
-from bflnode.node.ingest.summary import MAX_REMEMBERED
+from bflnode.node.ingest.datasets import MAX_REMEMBERED
 from bflnode.node.privacy.context import NO_TASK, GateContext, TaskView
 from bflnode.node.privacy.ledger import RELEASES, Event, LedgerEntry
 from bflnode.node.privacy.policy import PolicyError

@@ -16,14 +16,14 @@ from bflnode.fl.data.splitting import held_out
 from bflnode.fl.linkage.former_people import Former
 from bflnode.fl.linkage.people import People
 from bflnode.fl.linkage.row_matching import is_renumbered
-from bflnode.fl.linkage.tables import Tokens, linked_rows
+from bflnode.fl.linkage.table_matching import Tokens, linked_rows
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions, known_columns, load_mapping
 from bflnode.fl.tables.readers.reading import SharedRead
 from bflnode.fl.tables.schemas.mapping import mapping_beside
 from bflnode.fl.tables.schemas.stored_mapping import StoredMapping
 from bflnode.fl.tables.schemas.translation import without_left_out
 from bflnode.fl.tables.values.table import Table, name_key
-from bflnode.node.ingest.summary import TABLE, summary
+from bflnode.node.ingest.datasets import TABLE, summary
 
 from .store import DatasetStore
 

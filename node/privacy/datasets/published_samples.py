@@ -17,7 +17,7 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.chain.transaction import TaskPublish
-from bflnode.fl.linkage.tables import Tokens
+from bflnode.fl.linkage.table_matching import Tokens
 from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.home import KEY_MODE
 from bflnode.node.privacy.context import GateContext, TaskView

@@ -9,7 +9,7 @@ from bflnode.fl.data.samples import Shard, read_npz
 from bflnode.fl.tables.checks.changes import REPEATED
 from bflnode.fl.tables.schemas.mapping import NO_UNIT, declares_no_unit
 from bflnode.fl.tables.schemas.stored_mapping import without_no_unit
-from bflnode.node.ingest.summary import MAX_REMEMBERED
+from bflnode.node.ingest.datasets import MAX_REMEMBERED
 from bflnode.node.privacy.ledger import LedgerEntry
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.storage.durable import is_regular_file

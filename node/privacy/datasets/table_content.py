@@ -7,7 +7,7 @@ from pathlib import Path
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.views import content
-from bflnode.node.ingest.summary import MAX_REMEMBERED, summary
+from bflnode.node.ingest.datasets import MAX_REMEMBERED, summary
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.ledger import LedgerEntry
 

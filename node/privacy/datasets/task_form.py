@@ -14,7 +14,7 @@ from bflnode.fl.data.samples import Shard, numbered_classes, relabelled
 from bflnode.fl.images.pixels import MODES
 from bflnode.fl.models.architectures import MAX_SIDE, architecture
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import Summary, shown
+from bflnode.node.ingest.datasets import Summary, shown
 from bflnode.node.privacy.preparation import stored_model
 from bflnode.node.task_profile import defines_inputs
 

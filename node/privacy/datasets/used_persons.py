@@ -42,7 +42,7 @@ from bflnode.fl.linkage.row_matching import without_rows
 from bflnode.fl.tables.schemas.persons import identifiers_of
 from bflnode.fl.tables.values.table import Table
 from bflnode.node.config.home import KEY_MODE, HomeError
-from bflnode.node.ingest.summary import MAX_REMEMBERED
+from bflnode.node.ingest.datasets import MAX_REMEMBERED
 from bflnode.node.privacy.ledger import RELEASES, Event, LedgerEntry, PrivacyLedger
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.support.formatting import listed, printable

@@ -20,7 +20,7 @@ from bflnode.fl.tables.schemas.columns import SchemaError
 from bflnode.fl.tables.schemas.schema import MAX_BYTES, Schema
 from bflnode.fl.tables.views.derivation import Derivation, NotDerivableError, derivation
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import MAX_REMEMBERED, NEEDS_SCHEMA, SUFFIX
+from bflnode.node.ingest.datasets import MAX_REMEMBERED, NEEDS_SCHEMA, SUFFIX
 from bflnode.node.support.private_files import locked_folder, make_private_folder
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import is_present, matching_paths

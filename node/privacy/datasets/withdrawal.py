@@ -10,7 +10,7 @@ from bflnode.fl.data.splitting import held_out
 from bflnode.fl.linkage.people import People
 from bflnode.fl.linkage.replacement import Replacement
 from bflnode.fl.linkage.row_matching import is_renumbered
-from bflnode.fl.linkage.tables import Tokens
+from bflnode.fl.linkage.table_matching import Tokens
 from bflnode.node.privacy.policy import PolicyError
 
 from .people import Holder, Match, datasets_text

@@ -19,7 +19,7 @@ from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.values.table import Table, name_key
 from bflnode.fl.tables.views.keys import Keys
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.ingest.summary import MAX_REMEMBERED, summary
+from bflnode.node.ingest.datasets import MAX_REMEMBERED, summary
 from bflnode.node.privacy.ledger import WITHDRAWAL_NOTE, Event, LedgerEntry, PrivacyLedger
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.storage.durable import is_present, is_regular_file, matching_paths, sync_folder

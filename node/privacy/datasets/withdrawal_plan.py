@@ -25,7 +25,7 @@ from bflnode.fl.tables.checks.mapped_cells import entry_names, orphaned_cells, u
 from bflnode.fl.tables.schemas.persons import BLANK
 from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.testnet_notes import files_with_notes
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.privacy.context import NO_TASK, GateContext
 from bflnode.node.privacy.ledger import RELEASES
 from bflnode.node.privacy.policy import PolicyError

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.linkage.record_hashes import Columns, hashed_columns, identifying_records, row_hashes, sample_hashes
-from bflnode.fl.linkage.tables import MIN_DISTINCT, Tokens, trace_shard, trace_table
+from bflnode.fl.linkage.table_matching import MIN_DISTINCT, Tokens, trace_shard, trace_table
 from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.values.table import Table
 

@@ -22,7 +22,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, selection_of
 from bflnode.fl.analyses.differencing.pins import OTHER_TIMES
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.formulas.analysis_registry import ANALYSIS_KINDS
-from bflnode.node.ingest.summary import MAX_REMEMBERED, OTHER_SCHEMA, summary
+from bflnode.node.ingest.datasets import MAX_REMEMBERED, OTHER_SCHEMA, summary
 from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.datasets.sent_data import sent_without_noise

@@ -14,7 +14,7 @@ from bflnode.fl.formulas.text import subset_text
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.fl.tables.views.derivation import Derivation
-from bflnode.node.ingest.summary import MAX_REMEMBERED
+from bflnode.node.ingest.datasets import MAX_REMEMBERED
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.ledger import LedgerEntry

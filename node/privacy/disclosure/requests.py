@@ -10,7 +10,7 @@ from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.formulas.plan import Analysis
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.schema import MAX_BYTES, Schema
-from bflnode.node.ingest.summary import MAX_REMEMBERED, summary
+from bflnode.node.ingest.datasets import MAX_REMEMBERED, summary
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import PolicyError

@@ -13,7 +13,7 @@ from bflnode.fl.analyses.footprint import footprint
 from bflnode.fl.analyses.staged.expansion import member_tasks
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.home import read_seed
-from bflnode.node.ingest.summary import MAX_REMEMBERED, summary
+from bflnode.node.ingest.datasets import MAX_REMEMBERED, summary
 from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of

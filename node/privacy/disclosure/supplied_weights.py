@@ -6,7 +6,7 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.fl.models.model_file import header_size
-from bflnode.node.ingest.summary import MAX_REMEMBERED
+from bflnode.node.ingest.datasets import MAX_REMEMBERED
 from bflnode.node.privacy.context import TaskView
 
 DEFAULT_SEED = 1

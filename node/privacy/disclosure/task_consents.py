@@ -5,7 +5,7 @@ accepts every risk gives them.
 """
 
 from bflnode.consensus.chain.terms import NO_BLOB
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.ledger import Event, LedgerEntry

@@ -25,7 +25,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import held_out, unit_count
 from bflnode.fl.dp.accounting import noise_from
 from bflnode.fl.scoring.site_metric import metric_bound
-from bflnode.node.ingest.summary import MAX_REMEMBERED, summary
+from bflnode.node.ingest.datasets import MAX_REMEMBERED, summary
 from bflnode.node.privacy.accounting.budget import last_registration, round_cost
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.gate import Gate, ReleasePlan

@@ -8,7 +8,7 @@ from typing import Any
 
 from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.config.home import Home, expanded
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.studies.own_code import CODE_KEYS

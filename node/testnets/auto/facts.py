@@ -25,7 +25,7 @@ from bflnode.fl.tables.schemas.translation import NOTHING, distinct
 from bflnode.fl.tables.sites import common_schema
 from bflnode.fl.tables.values.table import Column, Table
 from bflnode.fl.tables.views.roles import with_indicators
-from bflnode.node.ingest.summary import IMAGES, TABLE
+from bflnode.node.ingest.datasets import IMAGES, TABLE
 from bflnode.node.membership.founding.sites import Site, SiteNetworkOptions, draft_options, model_settings
 from bflnode.node.tasks.roles import with_task_schema
 from bflnode.node.testnets.task import flag_spelling

@@ -16,7 +16,7 @@ from bflnode.fl.models.gam import GAM
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.schemas.schema_text import schema_beside, toml_value
 from bflnode.node.config.home import HomeError, expanded
-from bflnode.node.ingest.summary import TABLE
+from bflnode.node.ingest.datasets import TABLE
 from bflnode.node.membership.founding.sites import NETWORK_FILE, Site, sites_in, stated_settings
 from bflnode.node.support.formatting import printable
 from bflnode.node.tasks.task_file import AUTO, FOR_TABLES, flatten, nest

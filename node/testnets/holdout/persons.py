@@ -5,7 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from bflnode.fl.data.samples import DatasetError, Shard, naming
-from bflnode.fl.linkage.tables import Tokens
+from bflnode.fl.linkage.table_matching import Tokens
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions, split_off_tests
 from bflnode.fl.loaders.texts import read_texts, with_persons
@@ -16,7 +16,7 @@ from bflnode.fl.tables.schemas.mapping import mapping_beside
 from bflnode.fl.tables.schemas.persons import likely_persons, persons_across_sites
 from bflnode.fl.tables.schemas.translation import NOTHING, translated_labels
 from bflnode.fl.tables.values.table import Table
-from bflnode.node.ingest.summary import TABLE
+from bflnode.node.ingest.datasets import TABLE
 from bflnode.node.membership.founding.introducing import founders_data, learnt_first
 from bflnode.node.membership.founding.network_file import Agreement
 from bflnode.node.membership.founding.sites import Site, SiteNetworkOptions

@@ -16,7 +16,7 @@ from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.node.config.home import Home
 from bflnode.node.duties.seal_keys import SealKeys
-from bflnode.node.ingest.summary import MAX_SAMPLE_FILES_BYTES
+from bflnode.node.ingest.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.membership.founding.introducing import learnt_first
 from bflnode.node.membership.founding.network_file import Agreement, TrialValidation, provisional_task
 from bflnode.node.privacy.datasets.published_samples import save_sample_record

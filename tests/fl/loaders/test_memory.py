@@ -18,7 +18,7 @@ from bflnode.fl.loaders.datasets import load, read_inputs
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.node.ingest.summary import summary_of
+from bflnode.node.ingest.datasets import summary_of
 from bflnode.node.testnets.site_data import partition_dataset, read_sites, with_outcome
 
 COUNT = 120

@@ -29,7 +29,7 @@ from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.train.loop_data import stored_split
 from bflnode.fl.train.own_check import Trial, stored_samples
 from bflnode.fl.train.own_classes import with_loop_labels, with_model_labels
-from bflnode.node.ingest.summary import summary_of
+from bflnode.node.ingest.datasets import summary_of
 from bflnode.node.tasks.recipe_task import _with_class_label_names
 from bflnode.node.testnets.site_data import read_sites
 

@@ -12,7 +12,7 @@ from bflnode.node.actions.importing.sources import table_of_task
 from bflnode.node.actions.publishing.drafting import draft_task
 from bflnode.node.actions.schema_version import with_home_version
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import schema_blob
+from bflnode.node.ingest.datasets import schema_blob
 from bflnode.node.tasks.task_file import parse_settings
 from tests.node.command_line import read
 from tests.node.privacy.sites import patients

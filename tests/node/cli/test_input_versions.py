@@ -16,7 +16,7 @@ from bflnode.fl.loaders.datasets import load, read_inputs
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import architecture
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.testnets import folder, homes
 from tests.consensus.economy.contract_harness import TERMS, network, publish
 from tests.fl.encoders.tiny import DIMENSION, install_tiny

@@ -13,8 +13,8 @@ from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.state.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.fl.data.samples import load_shard
 from bflnode.node.duties.client import ClientDuties
+from bflnode.node.ingest.datasets import uniform_histogram
 from bflnode.node.ingest.recipes import RecipeStore
-from bflnode.node.ingest.summary import uniform_histogram
 from bflnode.node.models.model_files import checked_model
 from bflnode.node.models.personal_models import personal_memory
 from tests.contrib.test_recipe_sandbox import bubblewrap_obstacle

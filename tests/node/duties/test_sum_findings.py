@@ -17,7 +17,7 @@ from bflnode.node.config.notification_settings import Notifications
 from bflnode.node.config.settings import change_settings
 from bflnode.node.findings import screening
 from bflnode.node.findings.record import SiteFinding, record_finding
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.notifications.events import EventDetector
 from bflnode.node.notifications.outbox import Outbox
 from bflnode.node.notifications.service import _Observer

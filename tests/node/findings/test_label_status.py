@@ -10,7 +10,7 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.findings.label_status import label_status
 from bflnode.node.findings.label_warnings import record_warning, remedy_text
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.owner.enrolment import usable_datasets
 from bflnode.node.owner.setup import genesis_context
 from bflnode.node.privacy.actors import system_user

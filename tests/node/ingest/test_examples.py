@@ -7,7 +7,7 @@ import pytest
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.cli.datasets.recipe import _trial_data
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import kind_and_place
+from bflnode.node.ingest.datasets import kind_and_place
 from bflnode.node.studies.repeats.identity import with_contents
 from bflnode.node.tasks.publish import _sample_paths, read_samples, with_absolute_paths
 from bflnode.node.tasks.task_file import TaskSettings

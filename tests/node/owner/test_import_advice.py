@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from tests.consensus.economy.contract_harness import accept, network, publish
 from tests.node.command_line import complaint, run
 from tests.node.nodes import small_network

@@ -24,7 +24,7 @@ from bflnode.node.cli.datasets import data
 from bflnode.node.config.home import Home
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.diagnosis.debug_dump import write_dump
-from bflnode.node.ingest.summary import schema_blob
+from bflnode.node.ingest.datasets import schema_blob
 from bflnode.node.owner.importing import store_dataset
 from bflnode.node.owner.inheritance import RULES
 from bflnode.node.privacy.context import GateContext

@@ -8,7 +8,7 @@ import torch
 from bflnode.consensus.chain.terms import NO_BLOB, RecipeTraining
 from bflnode.fl.data.manifest import ModuleSpec, TaskManifest
 from bflnode.fl.models.own_network import without_added_axes
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.owner.approvals import Choices, prepare_approval
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.storage.blob_store import BlobStore

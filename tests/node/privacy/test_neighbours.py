@@ -31,7 +31,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.fl.tensors.weights import parse, serialize
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.owner.importing import store_dataset
 from bflnode.node.privacy.context import GateContext, TaskView
 from bflnode.node.privacy.ledger import RELEASES, Event

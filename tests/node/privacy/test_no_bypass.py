@@ -50,7 +50,7 @@ BLOB_WRITERS = {
     "a result's files, from another home of the same testnet": "repair._supply",
     "task files, gated by `task_files`": "homes._make_genesis initialisation._write joining.join "
     "introducing._store network_file.kept_copy publish._keep_files testnet.prepare",
-    "a draft's manifest, schema and plan, which have no records": "site_dataset._draft_view",
+    "a draft's manifest, schema and plan, which have no records": "requester_dataset._draft_view",
     "a trial's sealed validation set, whose records are in no home or have passed the gate": (
         "validation.store_validation"
     ),

@@ -4,7 +4,7 @@ import pytest
 
 from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.privacy.datasets.lost_exports import lost_exports
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.testnets.site_data import read_sites, with_outcome

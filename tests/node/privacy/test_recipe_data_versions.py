@@ -12,8 +12,8 @@ from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
 from bflnode.node.duties.task_models import approved_recipe
+from bflnode.node.ingest.datasets import recipe_input
 from bflnode.node.ingest.recipes import RecipeStore
-from bflnode.node.ingest.summary import recipe_input
 from tests.contrib.test_recipe_sandbox import sandbox_for, skip_without_bubblewrap
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
 

@@ -15,8 +15,8 @@ from bflnode.fl.tensors.weights import serialize
 from bflnode.node.config.home import Home
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.diagnosis.debug_dump import write_dump
+from bflnode.node.ingest.datasets import recipe_input
 from bflnode.node.ingest.recipes import RecipeStore
-from bflnode.node.ingest.summary import recipe_input
 from bflnode.node.journal import Journal
 from bflnode.node.owner.approvals import Choices, prepare_approval
 from bflnode.node.owner.overview import pending_tasks

@@ -21,7 +21,7 @@ from bflnode.node.actions.publishing.drafting import draft_task
 from bflnode.node.actions.publishing.review import has_settings_of
 from bflnode.node.config.home import Home
 from bflnode.node.duties.input_records import note_inputs
-from bflnode.node.ingest.summary import summary, summary_of
+from bflnode.node.ingest.datasets import summary, summary_of
 from bflnode.node.models.site_inputs import SiteInputs, keep_record, site_inputs, site_warning
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.studies.training_request import training_settings

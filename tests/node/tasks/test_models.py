@@ -18,8 +18,8 @@ from bflnode.fl.recipes.validation import validation_arrays
 from bflnode.fl.tensors.weights import serialize
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Tasks
+from bflnode.node.ingest.datasets import recipe_input, summary
 from bflnode.node.ingest.recipes import RecipeStore
-from bflnode.node.ingest.summary import recipe_input, summary
 from bflnode.node.keys.sealing import open_sealed
 from bflnode.node.membership.founding.founding_file import read_founding_file
 from bflnode.node.membership.founding.network_file import read_agreement

@@ -16,7 +16,7 @@ from bflnode.fl.tensors.weights import serialize, table_of
 from bflnode.node.actions.publishing.training_review import training_notes
 from bflnode.node.config.home import HomeError
 from bflnode.node.duties.task_models import check_model
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.membership.founding.network_file import NetworkFile, founding_task
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.recipe_task import RecipeSite, described_model

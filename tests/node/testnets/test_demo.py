@@ -9,7 +9,7 @@ from bflnode.fl.data.planted_groups import group_of
 from bflnode.fl.data.samples import as_float, load_shard
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.demo import with_demo_defaults
 from bflnode.node.testnets.demo_summary import found_groups

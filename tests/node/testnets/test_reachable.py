@@ -21,7 +21,7 @@ from bflnode.node.cli.training.publish_settings import publish_settings
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.ingest.summary import schema_blob
+from bflnode.node.ingest.datasets import schema_blob
 from bflnode.node.privacy.guarantee import EXACT_TREES
 from bflnode.node.studies.training_request import training_settings
 from bflnode.node.testnets import folder, processes

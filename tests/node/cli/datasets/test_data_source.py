@@ -12,8 +12,8 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.loaders.datasets import load, read_inputs
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import architecture
+from bflnode.node.ingest.datasets import data_commitment, kind_of
 from bflnode.node.ingest.source import DataRequirements, fitting_task
-from bflnode.node.ingest.summary import data_commitment, kind_of
 from tests.fl.images.test_folder import picture, write_tree
 from tests.node.command_line import complaint, run
 from tests.node.privacy.sites import Site

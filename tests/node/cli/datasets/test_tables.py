@@ -11,7 +11,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
-from bflnode.node.ingest.summary import schema_blob
+from bflnode.node.ingest.datasets import schema_blob
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import TERMS, network, publish
 from tests.node.command_line import complaint, read, run

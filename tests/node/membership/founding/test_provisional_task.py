@@ -9,7 +9,7 @@ import pytest
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.tensors.weights import serialize, table_of
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.membership.founding.founding_file import founding_text, read_founding_file
 from bflnode.node.membership.founding.genesis import found
 from bflnode.node.membership.founding.member import read_members

@@ -9,7 +9,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import Derivation, derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.node.config.home import Home
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.publish import Draft

@@ -5,7 +5,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.fl.linkage.tables import linked_rows, trace_table
+from bflnode.fl.linkage.table_matching import linked_rows, trace_table
 from bflnode.fl.tables.values.table import Column, Kind, Table
 
 POPULATIONS = {

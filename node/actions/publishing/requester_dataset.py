@@ -16,7 +16,7 @@ from bflnode.node.api.dataset_choice import FIRST_ALLOWED, TASK_NAME, ChoiceFact
 from bflnode.node.chain.participation import NOT_NAMED
 from bflnode.node.chain.unconfirmed import IsAttempt, unconfirmed_payments
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.ingest.summary import summary
+from bflnode.node.ingest.datasets import summary
 from bflnode.node.owner.approval_plan import needed_embedding
 from bflnode.node.owner.binding import (
     DatasetChoice,

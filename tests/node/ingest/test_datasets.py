@@ -12,7 +12,7 @@ from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, save_shard
-from bflnode.node.ingest.summary import DatasetFiles, data_commitment, schema_blob
+from bflnode.node.ingest.datasets import DatasetFiles, data_commitment, schema_blob
 
 DIGITS = tuple(map(str, range(10)))
 SALT = tagged_hash("salt")

@@ -27,7 +27,7 @@ from bflnode.fl.recipes.runner.module import ModuleRecipe
 from bflnode.fl.recipes.runner.native import NativeRecipe, NativeSite
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.train.loop_data import stored_split
-from bflnode.fl.train.own_check import Trial, stored_samples
+from bflnode.fl.train.own_check import ModelCheck, stored_samples
 from bflnode.fl.train.own_classes import with_loop_labels, with_model_labels
 from bflnode.node.ingest.datasets import summary_of
 from bflnode.node.tasks.recipe_task import _with_class_label_names
@@ -221,7 +221,7 @@ def test_a_site_with_fewer_classes_follows_the_requesters_description(classes, e
     requester, site, code = tmp_path / "requester.npz", tmp_path / "site.npz", SimpleNamespace(build_model=Network)
     save_shard(requester, load_memory(labelled(["blue", "red", "green"])))
     save_shard(site, load_memory(labelled(["blue", "red"])))
-    spec = make_dataclass("Spec", ["module"])(Trial(code, None, requester, print).describe("cpu"))
+    spec = make_dataclass("Spec", ["module"])(ModelCheck(code, None, requester, print).describe("cpu"))
 
     network = own_network(code, spec=_with_class_label_names(spec, requester, classes).module)
 

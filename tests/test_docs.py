@@ -286,6 +286,12 @@ def test_readme_and_tutorial_show_command_lines() -> None:
     assert shown["docs/tutorials/testnet.md"] >= 10
 
 
+def test_installation_guide_has_the_command_of_the_demo() -> None:
+    (demo,) = re.findall(r"\ndemo:.*\n\t\$\(BIN\)/(.*)", (ROOT / "Makefile").read_text(encoding="utf-8"))
+
+    assert f"$ {demo}   # " in (DOCS / "how-to/installation.md").read_text(encoding="utf-8")
+
+
 def test_decision_records_have_numbers_of_their_own() -> None:
     """One that holds no more goes, and its number isn't given again."""
     numbers = [record.name[:4] for record in RECORDS]

@@ -259,6 +259,17 @@ def test_command_index_is_current() -> None:
     assert is_current, "a command or its summary has changed: run `make docs`"
 
 
+def test_cli_reference_lists_every_default_subcommand() -> None:
+    table = CLI_PAGE.read_text(encoding="utf-8").partition("| default subcommand |")[2].partition("\n\n")[0]
+    rows = [re.findall(r"`(\w+)`", row) for row in table.splitlines()[2:]]
+    listed = {name: subcommand for subcommand, *names in rows for name in names}
+    groups = {name: one for name, one in bflnode.commands.items() if isinstance(one, click.Group)}
+    defaults = {name: bflnode.defaults[group] for name, group in groups.items() if group in bflnode.defaults}
+
+    assert defaults.items() <= listed.items()
+    assert set(listed) - set(defaults) == {name for name, group in groups.items() if group.invoke_without_command}
+
+
 def test_a_link_to_a_command_works_in_the_repository_and_on_the_site() -> None:
     assert _link_fault(DOCS / "contents.md", "reference/cli.md#bflnode-task-publish") is None
     assert _anchors(command_index()) == _anchors(full_reference())

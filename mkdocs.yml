@@ -77,6 +77,7 @@ nav:
       - explanation/secure-aggregation.md
       - explanation/screening.md
       - explanation/economy.md
+      - explanation/alternatives.md
   - Evidence:
       - results.md
       - explanation/performance.md

@@ -55,7 +55,18 @@ def test_a_page_has_one_baseline(tmp_path):
     with visitor(home) as browser:
         page = browser.get("/").text
 
-    assert re.findall(r"alone ([\d.]+) %", page) == ["71.8", "71.8"]
+    assert re.findall(r"alone ([\d.]+)\s%", page) == ["71.8", "71.8"]
+
+
+def test_the_gain_does_not_wrap_between_a_number_and_its_percent_sign(tmp_path):
+    harness = ordered()
+    home = home_of(tmp_path, harness)
+    Journal(home.rounds).update(Slot(harness.task_id, 1, 0), post_accuracy=0.9, control_accuracy=0.7)
+
+    with visitor(home) as browser:
+        page = browser.get("/").text
+
+    assert "accuracy 90.0\N{NO-BREAK SPACE}%, alone 70.0\N{NO-BREAK SPACE}%</small>" in page
 
 
 def test_the_chart_spans_a_long_task_with_a_bounded_number_of_points(tmp_path):

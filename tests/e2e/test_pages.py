@@ -1,11 +1,13 @@
 """A person with a browser at a real network: one node has few data, and another one was away for a while.
 
-`make pictures` keeps what the first test sees for the docs. The tutorial's picture is a testnet guest's first page.
+`make pictures` runs the tests with `first_page` in their names, and keeps what they see for the docs.
 """
 
 import io
 import re
 import shutil
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -14,9 +16,12 @@ import numpy as np
 import pytest
 from PIL import Image
 
+from bflnode.client import connect
 from bflnode.node.config.account_names import add_names, read_names
-from bflnode.node.dashboard.login_links import create_code, write_redirect
-from tests.e2e.network import DEADLINE_S, Network, eventually, make_network
+from bflnode.node.config.home import Home
+from bflnode.node.stewardship.login_links import create_code, write_redirect
+from tests.e2e.network import DEADLINE_S, Network, eventually, make_network, run_program
+from tests.node.command_line import run
 from tests.node.nodes import bearer
 
 api = pytest.importorskip("playwright.sync_api", reason="playwright isn't installed")
@@ -28,10 +33,14 @@ TRAINED, FEW, TESTED = 40, 12, 300
 """Samples of a node, of the one with few, and those that each is measured on."""
 
 ROUNDS = 4
+CHARTED_ROUNDS = 8
 PAGES = ("/", "/me", "/rounds/3", "/tasks", "/tasks/0", "/members", "/blocks", "/accounts/node3")
 
 COLOURS = 64
 """Of a picture for the docs: a page has few."""
+
+PICTURE_WIDTH, MARGIN = 1024, 12
+"""In pixels: the width of a picture for the docs, and the space below its last element."""
 
 FAINT = """() => {
   const light = colour => {
@@ -132,23 +141,64 @@ def visit(chromium: Any, tab: Any, network: Network) -> Iterator[Callable[..., A
 
 
 @pytest.fixture
-def keep(pytestconfig: pytest.Config) -> Callable[[Any, str], None]:
-    """Keeps a picture of a page where the docs want one."""
+def keep(pytestconfig: pytest.Config) -> Callable[[Any, Any, str], None]:
+    """Saves a picture for the docs, from the top of a page to the end of one of its elements."""
     folder = pytestconfig.getoption("--pictures")
 
-    def kept(page: Any, name: str) -> None:
+    def kept(page: Any, last: Any, name: str) -> None:
+        box = last.bounding_box()
+        area = {"x": 0, "y": 0, "width": page.viewport_size["width"], "height": box["y"] + box["height"] + MARGIN}
         if folder is not None:
-            picture = Image.open(io.BytesIO(page.screenshot())).convert("RGB").quantize(COLOURS)
-            picture.save(Path(folder) / f"{name}.png", optimize=True)
+            picture = Image.open(io.BytesIO(page.screenshot(clip=area, full_page=True)))
+            file = pytestconfig.invocation_params.dir / folder / f"{name}.png"
+            picture.convert("RGB").quantize(COLOURS).save(file, optimize=True)
 
     return kept
 
 
-def test_the_first_page_says_that_all_is_well(visit: Callable[..., Any], keep: Callable[[Any, str], None]) -> None:
-    page = visit(width=960, height=1400)
+@pytest.fixture
+def guest(short_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
+    """A running guest of the README's testnet."""
+    monkeypatch.chdir(short_path)
+    monkeypatch.setenv("HOME", str(short_path))
+    monkeypatch.delenv("BFLNODE_HOME", raising=False)
+    home = Home(short_path / "guest")
+    try:
+        run_program("testnet", "up")
+        join = ("start", "--join", "testnet", "--background", "--home", home.root)
+        # Not `run_program`: a background node that it forks cannot start its trainer.
+        subprocess.run([sys.executable, "-P", "-m", "bflnode.node.cli", *join], timeout=DEADLINE_S, check=True)
+        yield home
+    finally:
+        run("stop", "--home", home.root)
+        run("testnet", "down")
+
+
+def test_the_first_page_says_that_all_is_well(visit: Callable[..., Any], keep: Callable[..., None]) -> None:
+    page = visit(width=PICTURE_WIDTH)
 
     assert page.locator("h1").inner_text() == "All health checks pass"
-    keep(page, "network")
+    keep(page, page.get_by_role("table").nth(1), "network")
+
+
+def test_a_guests_first_page_compares_the_network_with_training_alone(
+    chromium: Any, guest: Home, keep: Callable[..., None]
+) -> None:
+    with connect(guest.root) as node:
+        url = node.status()["rpc"]
+    size = {"width": PICTURE_WIDTH, "height": 720}
+    page = chromium.new_page(viewport=size, extra_http_headers=bearer(guest), java_script_enabled=False)
+
+    def is_complete() -> bool:
+        """The baseline is trained in the background, and catches up with the task every few rounds."""
+        page.goto(url)
+        return page.locator("circle.alone").count() == page.locator("circle.network").count() >= CHARTED_ROUNDS
+
+    eventually("the chart has the baseline for every round", is_complete, interval_s=0.5)
+    assert page.locator("h1").inner_text() == "All health checks pass"
+    assert page.locator(".tiles small").last.inner_text().startswith("better")
+    keep(page, page.locator("figure").first, "dashboard")
+    page.close()
 
 
 def test_a_phones_first_screen_has_the_chain_the_members_the_gain_and_the_chart(visit: Callable[..., Any]) -> None:

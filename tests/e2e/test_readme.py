@@ -37,7 +37,7 @@ def folder(tmp_path_factory):
         ("make demo", f"{demo} --keep demo > demo.txt"),
         (TRIAL, f"{TRIAL} -v 2 > trial.txt"),
         (JOIN, f"{JOIN} > first-terminal & {PAID}"),
-        ("bflnode testnet down", "bflnode stop; wait; bflnode testnet down"),
+        ("bflnode testnet down", "wait; bflnode testnet down"),
         ("--probe-mode aggregator", "--probe-mode aggregator --rounds 2 --keep bfln"),
         ("--tasks 3", "--tasks 3 --rounds 2 --keep wang"),
         ("\nEND\n", f"\n{SCORING}\nEND\n"),

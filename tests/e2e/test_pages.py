@@ -19,7 +19,7 @@ from PIL import Image
 from bflnode.client import connect
 from bflnode.node.config.account_names import add_names, read_names
 from bflnode.node.config.home import Home
-from bflnode.node.stewardship.login_links import create_code, write_redirect
+from bflnode.node.dashboard.login_links import create_code, write_redirect
 from tests.e2e.network import DEADLINE_S, Network, eventually, make_network, run_program
 from tests.node.command_line import run
 from tests.node.nodes import bearer

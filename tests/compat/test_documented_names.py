@@ -16,7 +16,6 @@ from .released import RELEASES
 ALLOWED_BREAKS: dict[tuple[str, str], str] = {
     ("setting", "rpc.local_metrics"): "local metrics always need the token",
     ("json", "NextStep.first_round"): "a late site chooses its cluster, and needs no advice",
-    **dict.fromkeys((("word", "Gathered"), ("word", "Given")), "tracebacks show the public names; nothing to upgrade"),
 }
 """The documented names that are gone, with the reason. The changelog has an upgrade step for each."""
 

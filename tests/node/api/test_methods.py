@@ -33,7 +33,7 @@ PAGE = Path(__file__).parents[3] / "docs" / "reference/json-rpc.md"
 def parameters(function: Callable[..., Any]) -> dict[str, Any]:
     """Names and defaults, without what the caller doesn't give."""
     known = inspect.signature(function).parameters.values()
-    return {one.name: one.default for one in known if one.name not in ("self", "inspector")}
+    return {one.name: one.default for one in known if one.name not in ("self", "queries")}
 
 
 @pytest.mark.parametrize("method", sorted({**INSPECTIONS, **LIVE}.keys() - {"audit", "audit_progress"}))

@@ -31,14 +31,8 @@ GRADE_DIVISOR = 4
 """A site is suspect below this fraction of the median grade. Shuffled labels have a grade close to 0."""
 
 
-def encode_report(auc: float, *, is_confused: bool) -> int:
-    """A site's report. It has one of 22 values: the grade plus 1, and the bit `CONFUSED`."""
-    grade = min(MAX_GRADE, max(0, round(2 * MAX_GRADE * (auc - 0.5))))
-    return grade + 1 + CONFUSED * is_confused
-
-
 def grade_of(report: int) -> int:
-    """The grade in a report; outside 0 to `MAX_GRADE` if the byte is no report."""
+    """The grade in a report, which is the grade plus 1 and the bit `CONFUSED`; out of range for another byte."""
     return (report & ~CONFUSED) - 1
 
 

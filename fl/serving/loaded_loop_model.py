@@ -19,7 +19,7 @@ from bflnode.fl.models.own_scores import as_logits, ends_in_probabilities, score
 from bflnode.fl.recipes.in_process import imported_recipe, running
 from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import Failure, Fault, OwnedArrays
-from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE, LocalTensors, omitted_parameters
+from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE, omitted_parameters
 from bflnode.fl.recipes.runner.native import NativeRecipe
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.tensors.weights import parse
@@ -80,12 +80,6 @@ class LoadedLoopModel(LoadedModel):
         self._encoder = self._trees = None
         self._has_probabilities = spec.loop.has_probabilities
         self.eval()
-
-    def restore_local_tensors(self, state: Path) -> None:
-        """Add the tensors that a site keeps in a recipe's state folder, such as personal layers."""
-        LocalTensors(self.classifier, {}, state).restore()
-        if (state / LOCAL_FILE).exists():
-            self._file_warning = ""
 
     def forward(self, *inputs: Any, **named: Any) -> Any:
         """The output of the user's `forward`. Nothing is converted or scaled."""

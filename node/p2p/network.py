@@ -384,20 +384,6 @@ class Network:
             if is_enabled != (topic in self._pubsub.topic_ids):
                 await (self._pubsub.subscribe if is_enabled else self._pubsub.unsubscribe)(topic)
 
-    async def wait_for_mesh(self, topic: str, *, timeout_s: float, peers: int = 1) -> None:
-        """Wait until the mesh of a topic has that many peers.
-
-        Raises:
-            TransportError: it hasn't in time.
-        """
-        try:
-            with trio.fail_after(timeout_s):
-                while len(self._gossip.mesh.get(topic, ())) < peers:
-                    await self._gossip.mesh_grew.wait()
-        except trio.TooSlowError as error:
-            found = len(self._gossip.mesh.get(topic, ()))
-            raise TransportError(f"mesh of {topic!r} has {found} peers after {timeout_s:g} s, not {peers}") from error
-
     def is_congested(self, peer: PeerId, protocol: str) -> bool:
         """Whether pushes to a peer are piling up, because of its rate limit or a slow link."""
         return peer in self._sessions and self._sessions[peer].is_congested(protocol)

@@ -29,10 +29,9 @@ from bflnode.node.p2p.protection.scores import BAN_SCORE
 from bflnode.node.runtime.node import Node
 from tests.node.bft.test_transaction_relay import transfer
 from tests.node.drivers import Site, Wires, genesis_of, include, key_of, sites
-from tests.node.networks import eventually
+from tests.node.networks import eventually, wait_for_mesh
 from tests.node.nodes import opened, small_network
 from tests.node.strangers import stranger_of
-from tests.waiting import DEADLINE_S
 
 QUIET = {"training": {"enabled": False}}
 STRANGERS = [PeerId(f"stranger {number}") for number in range(30)]
@@ -49,7 +48,7 @@ async def test_copies_with_false_signatures_of_what_waits_do_not_get_a_node_bann
     async with opened(homes, **QUIET) as [node, other], stranger_of(node) as stranger:
         topic = transactions_topic(node.chain.genesis.chain_id)
         for network in (node.network, stranger.network):
-            await network.wait_for_mesh(topic, timeout_s=DEADLINE_S)
+            await wait_for_mesh(network, topic)
         waiting = transfer(node)
         node.relay.accept(waiting)
         for number in range(int(BAN_SCORE // VIOLATION_COST) + 1):

@@ -116,6 +116,11 @@ async def eventually(condition: Callable[[], bool], patience_s: float = DEADLINE
             await trio.sleep(0.01)
 
 
+async def wait_for_mesh(network: Network, topic: str, peers: int = 1) -> None:
+    """Wait until the gossip mesh of a topic has that many peers."""
+    await eventually(lambda: len(network._gossip.mesh.get(topic, ())) >= peers)
+
+
 async def echo_works(network: Network, peer: PeerId) -> bool:
     """Whether a request to the peer is answered."""
     answer = await network.request(peer, ASK, b"hello", timeout_s=DEADLINE_S, max_response_bytes=100)

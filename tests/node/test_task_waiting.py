@@ -7,7 +7,7 @@ import pytest
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.node.config.toml_file import TomlFileError
 from bflnode.node.tasks.publish import build_draft, waiting_text
-from bflnode.node.tasks.task_file import read_order
+from tests.node.tasks.task_files import read_order
 
 
 def published(folder: Path, settings: str = "") -> TaskPublish:

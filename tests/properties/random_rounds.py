@@ -7,7 +7,6 @@ from random import Random
 
 from bflnode.consensus.chain import transaction as transactions
 from bflnode.consensus.chain.edition import EditionRules
-from bflnode.consensus.chain.label_grades import encode_report
 from bflnode.consensus.chain.screen_records import (
     CONFUSED,
     MAX_NORM,
@@ -34,6 +33,7 @@ from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.consensus.state.tables import TASKS
 from tests.consensus.economy.contract_harness import TERMS, VALUED_TERMS
 from tests.consensus.harness import Harness, bits, blob, similarity
+from tests.consensus.label_reports import encode_report
 from tests.consensus.rounds.screening.test_sum_bounds import HUGE, POSSIBLE
 from tests.consensus.setups import SPECIFICATION
 

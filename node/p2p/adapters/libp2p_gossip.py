@@ -148,7 +148,6 @@ class RepairedGossipSub(GossipSub):
         self.scorer = None
         self._messages = _CountingCache(self.mcache.window_size, self.mcache.history_size)
         self.mcache = self._messages
-        self.mesh_grew = trio.Event()
 
     @property
     def heartbeat_interval(self) -> int:
@@ -171,11 +170,6 @@ class RepairedGossipSub(GossipSub):
         """Leave a topic's mesh. The library iterates over the mesh while other tasks may change it."""
         for peer in self.mesh.pop(topic, ()):
             await self.emit_prune(topic, peer, self.do_px, True)
-
-    def _notify_mesh_peer_added(self, peer_id: ID, topic: str) -> None:
-        super()._notify_mesh_peer_added(peer_id, topic)
-        self.mesh_grew.set()
-        self.mesh_grew = trio.Event()
 
     def _check_equivocation(self, *_args: object, **_options: object) -> bool:
         return True

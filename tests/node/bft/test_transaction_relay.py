@@ -18,11 +18,10 @@ from bflnode.node.bft.transaction_relay import REFUSED_RATE, _fitting
 from bflnode.node.p2p.messages import MAX_BATCH, MAX_GOSSIP_BYTES, PENDING, TRANSACTIONS, Batch, transactions_topic
 from bflnode.node.p2p.network import PeerId
 from bflnode.node.runtime.node import Node
-from tests.node.networks import eventually
+from tests.node.networks import eventually, wait_for_mesh
 from tests.node.nodes import going, opened, running, small_network, until, upgrade_of
 from tests.node.old_networks import old_network
 from tests.node.strangers import Stranger, stranger_of
-from tests.waiting import DEADLINE_S
 
 CHAIN = ChainId(bytes(32))
 PEER = PeerId("peer")
@@ -97,7 +96,7 @@ async def test_a_transaction_that_misses_the_leaders_is_gossiped(
     homes = small_network(tmp_path, validators=4).homes
     async with running(homes, training=NO_TRAINING) as nodes:
         holder = nodes[0]
-        await holder.network.wait_for_mesh(transactions_topic(holder.chain.genesis.chain_id), timeout_s=DEADLINE_S)
+        await wait_for_mesh(holder.network, transactions_topic(holder.chain.genesis.chain_id))
         transaction = transfer(holder)
         monkeypatch.setattr(holder.relays, "next_hops", lambda _: ())
         holder.relay.submit(transaction)

@@ -23,10 +23,10 @@ from bflnode.node.membership.founding.member import read_members
 from bflnode.node.membership.founding.network_file import draft_for_tables, read_agreement
 from bflnode.node.p2p.address_book import AddressBook
 from bflnode.node.p2p.protection.bans import Ban, Bans
-from bflnode.node.tasks.task_file import read_order
 from bflnode.node.testnets.folder import load_testnet
 from tests.node.drivers import genesis_of
 from tests.node.membership.founding.founders import NETWORK, SCHEMA, member
+from tests.node.tasks.task_files import read_order
 from tests.saved_texts import saved
 
 KEY = SecretKey.from_seed(bytes(range(32)))

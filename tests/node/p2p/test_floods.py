@@ -19,10 +19,21 @@ from bflnode.node.p2p.network import RemoteRefusal, TransportError, open_network
 from bflnode.node.p2p.transport.connection_gater import ACCEPTS_BURST, MAX_HANDSHAKES_PER_ADDRESS, ConnectionGater
 from bflnode.node.p2p.transport.rate_limits import GOSSIP, Rate
 from tests.node.bft.test_transaction_relay import transfer
-from tests.node.networks import ASK, PUSH, TOPIC, Recorder, config, echo_works, eventually, networks, pair, raw_stream
+from tests.node.networks import (
+    ASK,
+    PUSH,
+    TOPIC,
+    Recorder,
+    config,
+    echo_works,
+    eventually,
+    networks,
+    pair,
+    raw_stream,
+    wait_for_mesh,
+)
 from tests.node.nodes import going, opened, running, small_network, until
 from tests.node.strangers import stranger_of
-from tests.waiting import DEADLINE_S
 
 NO_TRAINING = {"enabled": False}
 ALONE = {"p2p": {"persistent_peers": ()}, "training": NO_TRAINING}
@@ -69,7 +80,7 @@ async def test_gossip_beyond_its_rate_waits_and_other_peers_are_heard() -> None:
     async with networks(3, rates=rates) as [(loud, _), (quiet, _), (victim, victim_seen)]:
         for network in (loud, quiet):
             await network.dial(victim.addresses[0])
-            await network.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
+            await wait_for_mesh(network, TOPIC)
         for number in range(50):
             await loud.publish(TOPIC, b"%d" % number * 2000)
         await quiet.publish(TOPIC, b"quiet")

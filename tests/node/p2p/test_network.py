@@ -29,6 +29,7 @@ from tests.node.networks import (
     eventually,
     networks,
     pair,
+    wait_for_mesh,
 )
 from tests.waiting import DEADLINE_S
 
@@ -399,7 +400,7 @@ class TestRequesting:
 class TestGossip:
     async def test_a_burst_of_a_hundred_messages_arrives_whole_and_in_order(self) -> None:
         async with pair() as (first, first_seen, _, second_seen):
-            await first.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
+            await wait_for_mesh(first, TOPIC)
             for number in range(100):
                 await first.publish(TOPIC, b"%d" % number)
             await second_seen.until(lambda: len(second_seen.gossip) == 100)
@@ -410,8 +411,8 @@ class TestGossip:
         async with networks(3) as [(first, _), (middle, _), (last, last_seen)]:
             await middle.dial(first.addresses[0])
             await middle.dial(last.addresses[0])
-            await first.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
-            await middle.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S, peers=2)
+            await wait_for_mesh(first, TOPIC)
+            await wait_for_mesh(middle, TOPIC, peers=2)
             await first.publish(TOPIC, b"x" * 60_000)
             await last_seen.until(lambda: bool(last_seen.gossip))
             assert last_seen.gossip == [(TOPIC, middle.peer_id, b"x" * 60_000)]
@@ -427,8 +428,8 @@ class TestGossip:
         ):
             await middle.dial(first.addresses[0])
             await middle.dial(last.addresses[0])
-            await first.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
-            await middle.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S, peers=2)
+            await wait_for_mesh(first, TOPIC)
+            await wait_for_mesh(middle, TOPIC, peers=2)
             await first.publish(TOPIC, b"reject me")
             await first.publish(TOPIC, b"fine")
             await last_seen.until(lambda: bool(last_seen.gossip))
@@ -437,7 +438,7 @@ class TestGossip:
 
     async def test_a_crash_in_the_handler_loses_one_message_and_nothing_else(self) -> None:
         async with pair() as (first, _, _, second_seen):
-            await first.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
+            await wait_for_mesh(first, TOPIC)
             await first.publish(TOPIC, b"crash")
             await first.publish(TOPIC, b"after")
             await second_seen.until(lambda: bool(second_seen.gossip))
@@ -450,17 +451,12 @@ class TestGossip:
             with pytest.raises(ValueError, match="topic 'other' is not one of"):
                 await network.publish("other", b"")
 
-    async def test_waiting_for_a_mesh_has_a_deadline(self) -> None:
-        async with networks(1) as [(network, _)]:
-            with pytest.raises(TransportError, match=r"has 0 peers after 0\.1 s, not 1"):
-                await network.wait_for_mesh(TOPIC, timeout_s=0.1)
-
     async def test_a_restarted_publisher_is_heard_although_it_sent_much_before(self) -> None:
         async with networks(1) as [(listener, seen)]:
             for life in (b"first", b"second"):
                 async with open_network(config(2), Recorder()) as publisher:
                     await publisher.dial(listener.addresses[0])
-                    await publisher.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
+                    await wait_for_mesh(publisher, TOPIC)
                     for number in range(20):
                         await publisher.publish(TOPIC, b"%s %d" % (life, number))
                     await seen.until(lambda life=life: seen.gossip[-1:] and seen.gossip[-1][2] == b"%s 19" % life)
@@ -472,7 +468,7 @@ class TestGossip:
                 for other, _ in opened[:index]:
                     await network.dial(other.addresses[0])
             assert {len(network.peers()) for network, _ in opened} == {7}
-            await at_once(*[partial(network.wait_for_mesh, TOPIC, timeout_s=DEADLINE_S) for network, _ in opened])
+            await at_once(*[partial(wait_for_mesh, network, TOPIC) for network, _ in opened])
             await opened[0][0].publish(TOPIC, b"to all")
             for _, seen in opened[1:]:
                 await seen.until(lambda seen=seen: bool(seen.gossip))
@@ -490,7 +486,7 @@ async def test_libp2p_is_quiet_when_peers_come_and_go(caplog: pytest.LogCaptureF
 
 async def test_statistics_count_messages_and_bytes() -> None:
     async with pair() as (first, _, second, second_seen):
-        await first.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
+        await wait_for_mesh(first, TOPIC)
         await first.publish(TOPIC, b"12345")
         first.push(second.peer_id, PUSH, b"123")
         assert await echo_works(first, second.peer_id)

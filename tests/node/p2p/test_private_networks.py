@@ -13,9 +13,8 @@ from bflnode.node.p2p.adapters.libp2p_greetings import Greeting, hear_greeting
 from bflnode.node.p2p.adapters.libp2p_upgrades import PrivateConnection
 from bflnode.node.p2p.network import TransportError, open_network
 from bflnode.node.p2p.transport.network_key import load_network_key
-from tests.node.networks import PUSH, TOPIC, Recorder, config, echo_works, networks, pair
+from tests.node.networks import PUSH, TOPIC, Recorder, config, echo_works, networks, pair, wait_for_mesh
 from tests.node.nodes import opened, small_network
-from tests.waiting import DEADLINE_S
 
 KEY, OTHER_KEY = "ab" * 32, "cd" * 32
 
@@ -25,7 +24,7 @@ async def test_nodes_with_the_same_key_push_ask_and_gossip() -> None:
         assert await echo_works(first, second.peer_id)
         assert await echo_works(second, first.peer_id)
         assert first.push(second.peer_id, PUSH, bytes(300_000))
-        await first.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
+        await wait_for_mesh(first, TOPIC)
         await first.publish(TOPIC, b"gossip")
         await second_seen.until(lambda: bool(second_seen.pushes and second_seen.gossip))
 

@@ -17,10 +17,10 @@ from bflnode.node.privacy.datasets import views
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.tasks.builder import TaskSettingsError
 from bflnode.node.tasks.publish import build_draft
-from bflnode.node.tasks.task_file import read_order
 from bflnode.storage.blob_store import BlobStore
 from tests.node.command_line import read, run
 from tests.node.privacy.sites import Site, patients
+from tests.node.tasks.task_files import read_order
 
 DICTIONARY = """
 [schema.columns]

@@ -10,12 +10,12 @@ from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.cli.training.tasks import draft_for_chain
 from bflnode.node.queries.tasks import Roster, expected_sites
-from bflnode.node.tasks.task_file import read_order
 from tests.consensus.deciding import decision, member, new_actor, removal, replace_key
 from tests.consensus.economy.contract_harness import accept, network, ordered, publish
 from tests.consensus.harness import Harness, learned
 from tests.node.command_line import read, run
 from tests.node.stored_homes import home_of
+from tests.node.tasks.task_files import read_order
 
 from .test_tasks import inspector
 

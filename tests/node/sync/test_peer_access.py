@@ -30,7 +30,7 @@ from bflnode.node.runtime.node import Node
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.storage.durable import write_durably
 from tests.node.drivers import genesis_of, key_of
-from tests.node.networks import eventually
+from tests.node.networks import eventually, wait_for_mesh
 from tests.node.nodes import going, opened, until
 from tests.node.stored_homes import home_with
 from tests.waiting import DEADLINE_S
@@ -69,7 +69,7 @@ async def test_only_members_and_admitted_newcomers_are_served_on_open_connection
         for node in nodes[1:]:
             await node.network.dial(validator.network.addresses[0])
         await eventually(lambda: len(validator.peers.ids()) == 3)
-        await validator.network.wait_for_mesh(topic, timeout_s=DEADLINE_S, peers=3)
+        await wait_for_mesh(validator.network, topic, peers=3)
         assert validator.access.is_served(observer.network.peer_id)
 
         await remove(validator, member)

@@ -41,12 +41,13 @@ from bflnode.node.experiments.store import ExperimentFolder, make_folder
 from bflnode.node.experiments.task import EXPERIMENT_KEYS
 from bflnode.node.membership.founding.genesis import found
 from bflnode.node.tasks.publish import build_draft
-from bflnode.node.tasks.task_file import nest, read_order, setting_schemas
+from bflnode.node.tasks.task_file import nest, setting_schemas
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.task import flag_spelling
 from tests.command_reference import full_reference
 from tests.node.command_line import complaint, run
 from tests.node.membership.founding.founders import agreement, key_of, member
+from tests.node.tasks.task_files import read_order
 
 MODEL, CLASSES, SITES = architecture("mlp/1x2x2/2"), ("healthy", "ill"), ("north", "south", "east")
 PROBE = LabelledData(np.ones((2, 1, 2, 2), np.float32), np.zeros(2, np.int64), CLASSES)

@@ -20,12 +20,12 @@ from bflnode.node.experiments.round import model_id
 from bflnode.node.membership.founding.network_file import kept_copy, read_agreement
 from bflnode.node.models.model_files import content_id, with_description
 from bflnode.node.tasks.publish import build_draft
-from bflnode.node.tasks.task_file import read_order
 from tests.consensus import harness
 from tests.consensus.economy.contract_harness import TERMS, ordered
 from tests.node.command_line import complaint, read, run
 from tests.node.manifest_homes import requester_home
 from tests.node.membership.founding.founders import NETWORK, SCHEMA, agreement
+from tests.node.tasks.task_files import read_order
 from tests.node.tasks.test_entry_points import CLASSES, ENTRY_POINTS, MODEL, folder  # noqa: F401 - a fixture
 
 PETS = ("cat", "dog", "newt")

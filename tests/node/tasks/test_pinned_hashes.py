@@ -21,9 +21,9 @@ from bflnode.node.experiments.pool import InProcessPool
 from bflnode.node.experiments.run import make_configured_method, population_options, read_data
 from bflnode.node.experiments.store import make_folder
 from bflnode.node.membership.founding.genesis import found
-from bflnode.node.tasks.task_file import read_order
 from tests.node.command_line import run
 from tests.node.membership.founding.founders import NETWORK, SCHEMA, TABLES, agreement, member
+from tests.node.tasks.task_files import read_order
 
 IMAGES = 'architecture = "mlp/1x8x8/10"\n'
 

@@ -15,12 +15,13 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.cli.console.recipe_settings import parse_assignment
 from bflnode.node.config.home import HomeError
 from bflnode.node.tasks.publish import build_draft
-from bflnode.node.tasks.task_file import parse_settings, read_order
+from bflnode.node.tasks.task_file import parse_settings
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.workers.aggregation.sum_planning import sum_task
 from bflnode.storage.blob_store import BlobStore
 from tests.fl.formulas.tables import DICTIONARY, FOLDER
 from tests.node.command_line import run
+from tests.node.tasks.task_files import read_order
 
 ONE = {"analysis": "linear", "formula": "y ~ a * x", "subset": "z > 1"}
 SEVERAL = [

@@ -27,8 +27,9 @@ from bflnode.node.duties.acceptance import NO_BLOB, check_files
 from bflnode.node.keys.sealing import open_sealed
 from bflnode.node.models.model_files import content_id, with_description
 from bflnode.node.tasks.publish import Draft, build_draft, read_samples
-from bflnode.node.tasks.task_file import TaskFile, read_order
+from bflnode.node.tasks.task_file import TaskFile
 from bflnode.storage.blob_store import BlobStore
+from tests.node.tasks.task_files import read_order
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "orders"
 

@@ -11,7 +11,8 @@ from bflnode.node.task_profile import site_training
 from bflnode.node.tasks.entry_points import EXPERIMENT, FOUNDING, PUBLISHED, TESTNET
 from bflnode.node.tasks.min_steps import MIN_STEPS
 from bflnode.node.tasks.publish import build_draft
-from bflnode.node.tasks.task_file import read_order, setting_schemas
+from bflnode.node.tasks.task_file import setting_schemas
+from tests.node.tasks.task_files import read_order
 from tests.node.tasks.test_entry_points import experiment_run, network_file, partitioned, sites, write
 from tests.node.tasks.test_entry_points import folder as folder
 

@@ -2,9 +2,10 @@
 
 import pytest
 
-from bflnode.consensus.chain.label_grades import encode_report, label_verdicts
+from bflnode.consensus.chain.label_grades import label_verdicts
 from bflnode.consensus.chain.screen_records import NO_REPORT
 from tests.consensus.economy.contract_harness import TERMS, ordered
+from tests.consensus.label_reports import encode_report
 
 from .test_label_check import play_reports
 from .test_verdicts import FOUR

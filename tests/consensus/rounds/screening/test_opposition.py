@@ -7,7 +7,6 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.edition import rules_of
-from bflnode.consensus.chain.label_grades import encode_report
 from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext
 from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.terms import NO_BLOB, terms_in_force, unsupported_term
@@ -17,6 +16,7 @@ from bflnode.consensus.rounds.screening.verdicts import context_for, screen_upda
 from bflnode.fl.aggregate.screening import measure_fully
 from bflnode.node.runtime.health.screening_health import ScreeningLog
 from tests.consensus.economy.contract_harness import TERMS, ordered
+from tests.consensus.label_reports import encode_report
 
 from .test_verdicts import FOUR, findings, letters
 

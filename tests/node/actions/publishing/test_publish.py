@@ -9,8 +9,8 @@ from bflnode.node.actions.publishing.quote import plan_text
 from bflnode.node.actions.publishing.review import review_draft
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import open_reader
-from bflnode.node.tasks.task_file import read_order
 from tests.node.command_line import complaint, run
+from tests.node.tasks.task_files import read_order
 
 TASK = """
 name = "digits"

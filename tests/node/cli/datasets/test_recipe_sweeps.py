@@ -11,11 +11,11 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.owner.overview import pending_tasks
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.recipe_task import described_model
-from bflnode.node.tasks.task_file import read_order
 from bflnode.storage.blob_store import BlobStore
 from tests.fl.recipes.test_settings import sweep_recipe
 from tests.node.command_line import complaint, read, run
 from tests.node.privacy.test_recipe_tasks import RecipeSite
+from tests.node.tasks.task_files import read_order
 
 from .test_recipe import _own_home, store  # noqa: F401 - fixtures
 

@@ -11,7 +11,7 @@ from libp2p.utils.varint import encode_varint_prefixed, read_varint_prefixed_byt
 
 from bflnode.node.p2p.adapters import libp2p_gossip as limits
 from bflnode.node.p2p.network import Network
-from tests.node.networks import TOPIC, networks, raw_stream
+from tests.node.networks import TOPIC, networks, raw_stream, wait_for_mesh
 from tests.waiting import DEADLINE_S
 
 MESHSUB = "/meshsub/1.1.0"
@@ -45,7 +45,7 @@ async def _times_sent(asked: tuple[int, ...]) -> int:
     async with networks(2) as [(node, _), (attacker, _)]:
         attacker._pubsub.continuously_read_stream = count  # type: ignore[method-assign]  # it asks, and does no more
         await attacker.dial(node.addresses[0])
-        await node.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
+        await wait_for_mesh(node, TOPIC)
         await node.publish(TOPIC, WANTED)
         [wanted] = node._gossip.mcache.msgs
         for times in asked:
@@ -68,7 +68,7 @@ def _id(network: Network) -> ID:
 async def test_a_request_that_comes_over_the_wire_is_answered() -> None:
     async with networks(2) as [(node, _), (peer, peer_seen)]:
         await peer.dial(node.addresses[0])
-        await node.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
+        await wait_for_mesh(node, TOPIC)
         await node.publish(TOPIC, WANTED)
         await peer_seen.until(lambda: len(peer_seen.gossip) == 1)
         [wanted] = node._gossip.mcache.msgs

@@ -41,7 +41,7 @@ from bflnode.node.p2p.transport.connection_gater import ConnectionGater
 from bflnode.node.p2p.transport.failures import LIBRARY_FAILURES
 from bflnode.node.p2p.transport.libp2p_streams import read_exactly, write_fully
 from bflnode.node.p2p.transport.yamux import DATA, YamuxConnection, YamuxStream
-from tests.node.networks import TOPIC, eventually, pair
+from tests.node.networks import TOPIC, eventually, pair, wait_for_mesh
 from tests.waiting import DEADLINE_S
 
 ECHO = TProtocol("/echo/1")
@@ -523,10 +523,10 @@ class TestGossipAfterABrokenStream:
 
     async def test_a_peer_is_heard_again_after_our_gossip_stream_to_it_broke(self) -> None:
         async with pair() as (first, _, second, second_seen):
-            await first.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
+            await wait_for_mesh(first, TOPIC)
             await _break_gossip_stream(first, second)
             await first.publish(TOPIC, b"lost, perhaps")
-            await first.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
+            await wait_for_mesh(first, TOPIC)
             with trio.fail_after(DEADLINE_S):
                 number = 0
                 while not any(data.startswith(b"again") for _, _, data in second_seen.gossip):
@@ -592,7 +592,7 @@ class TestServiceManager:
 
 async def test_a_gossip_message_with_a_forged_sender_is_not_delivered_and_ends_nothing() -> None:
     async with pair() as (attacker, _, victim, victim_seen):
-        await attacker.wait_for_mesh(TOPIC, timeout_s=DEADLINE_S)
+        await wait_for_mesh(attacker, TOPIC)
         stream = await attacker._host.open_stream(
             attacker._swarm.live_connections(ID.from_base58(victim.peer_id))[0], [MESHSUB]
         )

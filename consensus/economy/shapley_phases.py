@@ -303,11 +303,8 @@ def _conclude(work: Workspace, valuation: ShapleyEvaluation) -> None:
     committee, good, bad = _weigh(valuation)
     if committee.exceeds_third(good) and not committee.exceeds_third(bad):
         rounds, losses = valued_rounds(work.view, work.task(valuation.task)), valuation.losses
-        _finish(
-            work,
-            valuation,
-            approximate_shapley_values(players(rounds), losses, unpaid_players(rounds)) if losses else None,
-        )
+        values = approximate_shapley_values(players(rounds), losses, unpaid_players(rounds)) if losses else None
+        _finish(work, valuation, values)
     else:
         _pass_on(work, valuation)
 

@@ -113,10 +113,8 @@ def rewards_json(settled: SettledRound, task: Task, state: StateReader = NO_STAT
 
 
 def _other_contributors(settled: SettledRound, task: Task, state: StateReader) -> Iterator[ContributionPayout]:
-    shapley_values, present = (
-        stored_shapley_values(state, task.id) or {},
-        {client.account for client in settled.clients},
-    )
+    shapley_values = stored_shapley_values(state, task.id) or {}
+    present = {client.account for client in settled.clients}
     for _, participant in PARTICIPANTS.scan(state, task.id):
         account = participant.account
         if account not in present and (paid := SHAPLEY_VALUES.get(state, task.id + account)) is not None:

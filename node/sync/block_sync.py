@@ -400,11 +400,8 @@ class BlockSync:
 
         Runs only skip states in which the node `is_far_behind`, and starts no duty. A snapshot needs its own state.
         """
-        ends = (
-            self._highest_claim() - FAR_BLOCKS,
-            self._next_snapshot(first),
-            self.weak_subjectivity.last_unquestioned,
-        )
+        last_safe = self.weak_subjectivity.last_unquestioned
+        ends = (self._highest_claim() - FAR_BLOCKS, self._next_snapshot(first), last_safe)
         return max(first, min(end for end in ends if end is not None))
 
     def _tell(self) -> None:

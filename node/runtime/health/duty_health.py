@@ -149,11 +149,8 @@ def jail_findings(genesis: Genesis, state: StateReader, account: AccountId, obst
     parameters = genesis.parameters
     for member in current_attendance(state).members:
         is_absent = member.away_ms >= parameters.jail_ms and member.count >= parameters.missed_to_jail
-        if (
-            is_absent
-            and member.account != account
-            and validator_status(state, member.account) is ValidatorStatus.ACTIVE
-        ):
+        is_peer = member.account != account
+        if is_absent and is_peer and validator_status(state, member.account) is ValidatorStatus.ACTIVE:
             name = member.account.hex()[:12]
             text = f"validator {name} is absent for {duration(member.away_ms)}, so the network tolerates fewer outages"
             remedy = "its operator has to start it, or the members replace it with `bflnode decision draft`"

@@ -1,7 +1,6 @@
 """The `task` commands that list, show, publish, cancel, register for and leave tasks."""
 
 import json
-from collections.abc import Mapping
 from contextlib import nullcontext, redirect_stdout, suppress
 from dataclasses import replace
 from functools import partial
@@ -11,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.actions.publishing.requester_dataset import DataRequest
 from bflnode.node.api.errors import NO_TASKS
 from bflnode.node.api.learning_types import ENDED
 from bflnode.node.cli.console.advice import with_home
@@ -42,7 +40,6 @@ from bflnode.node.cli.console.sending import (
 from bflnode.node.cli.console.spellings import dataset_name
 from bflnode.node.cli.console.staleness import warn_if_stale
 from bflnode.node.cli.console.waiting_text import missing_text, sooner_text
-from bflnode.node.cli.datasets.questions import ask_dataset, has_terminal
 from bflnode.node.support.formatting import moment, short, task_title
 
 from .task_result import task_result
@@ -261,10 +258,11 @@ def task_publish(
     """
     from bflnode.node.actions.publishing.publish import require_publishable
     from bflnode.node.actions.publishing.quote import unprotected_text
-    from bflnode.node.actions.publishing.requester_dataset import review_dataset
+    from bflnode.node.actions.publishing.requester_dataset import DataRequest, review_dataset
     from bflnode.node.actions.publishing.review import review_draft
     from bflnode.node.cli.console.recipe_settings import parse_assignment
     from bflnode.node.cli.console.task_report import render_plan
+    from bflnode.node.cli.datasets.questions import ask_dataset, has_terminal
     from bflnode.node.config.home import expanded
     from bflnode.node.privacy.disclosure.on_chain import chain_notice
     from bflnode.node.studies.repeats.matching import Repetition
@@ -294,7 +292,8 @@ def task_publish(
         plan = review_draft(reader, home, order, is_attempt)
         if trial:
             review_trial(trial, home, order, plan, options)
-        request = data_request(approval, is_approving=options["approve"], may_ask=not (yes or dry_run or as_json))
+        ask = ask_dataset if not (yes or dry_run or as_json) and has_terminal() else None
+        request = DataRequest(approval["name"], options["approve"], asks_owner=options["approve"], ask=ask)
         own = review_dataset(reader, home, order, request, is_attempt)
         own.amend(plan)
         stated = dict(map(parse_assignment, options["assignments"])) if trial else call.settings
@@ -389,12 +388,6 @@ def _approval_options(home: "Home", options: dict[str, Any], *, wait: bool) -> d
     if options["approve"] and not DatasetStore.of(home.require()).names():
         raise CommandError("this node has no dataset: leave out --approve, or import one with `bflnode data add`")
     return {"name": name, **flags}
-
-
-def data_request(approval: Mapping[str, Any], *, is_approving: bool, may_ask: bool) -> DataRequest:
-    """The options of `task publish` for this node's dataset. `approval` has the arguments for `task approve`."""
-    ask = ask_dataset if may_ask and has_terminal() else None
-    return DataRequest(approval["name"], is_approving, asks_owner=is_approving, ask=ask)
 
 
 def _emit_and_approve(

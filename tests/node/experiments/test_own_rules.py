@@ -276,7 +276,7 @@ def hook(name, answer):
         (hook("pay", "gathered.state.update(x=self) or {}"), "gathered.state cannot be stored (it holds Mine)"),
         (hook("fee", "2"), "fee returned 2"),
         (hook("screen", "np.ones(6, bool)"), "screen returned True"),
-        (hook("screen", "gathered.sent"), "screen returned a Sent"),
+        (hook("screen", "gathered.sent"), "screen returned a ClientUpdate"),
         (hook("cluster", "[0]"), "cluster returned 1 labels for 6 updates"),
         (hook("aggregate", "{}"), "aggregate returned dict"),
         (hook("elect", "None"), "elect returned None: return a client number"),

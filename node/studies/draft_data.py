@@ -72,6 +72,6 @@ def _require_approval(home: Home, name: str, recipe: str) -> None:
 def _write_stand_in(dataset_file: Path, path: Path) -> Path:
     generated = stand_in(load_shard(dataset_file, exact=False).train)
     with disk_errors(path, "writing generated samples"):
-        path.parent.mkdir(exist_ok=True)
+        path.parent.mkdir(mode=0o700, exist_ok=True)
         save_shard(path, generated)
     return path

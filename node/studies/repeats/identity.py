@@ -136,7 +136,7 @@ class RequestLog:
     def add(self, entry: LoggedRequest) -> None:
         """Append a request durably."""
         with disk_errors(self._path, "recording the request"):
-            self._path.parent.mkdir(exist_ok=True)
+            self._path.parent.mkdir(mode=0o700, exist_ok=True)
             with self._path.open("ab", buffering=0) as file:
                 file.write(b"\n" + json.dumps(asdict(entry)).encode())
                 os.fsync(file.fileno())

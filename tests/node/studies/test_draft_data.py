@@ -1,5 +1,6 @@
 """Outside a task, a recipe gets records only if the gate allows it."""
 
+import os
 import sys
 from pathlib import Path
 
@@ -72,3 +73,14 @@ def test_a_trial_keeps_the_wrapper_of_the_approval(home):
 def test_a_model_of_tables_on_arrays_is_refused_with_the_arguments_that_it_needs(home):
     with pytest.raises(SettingsError, match=r"gam needs tables with a data dictionary.*dictionary=.*`outcome`"):
         training_settings(home, "gam", "scans", {})
+
+
+@pytest.mark.parametrize("samples", [{}, {"probe": (np.zeros((8, 1, 8, 8), "float32"), np.arange(8) % 2)}])
+def test_only_the_owner_can_open_a_new_drafts_folder(home, samples):
+    usual = os.umask(0o022)
+    try:
+        training_settings(home, None, "", {"recipe": "own", **samples})
+    finally:
+        os.umask(usual)
+
+    assert home.drafts.stat().st_mode & 0o777 == 0o700

@@ -114,7 +114,7 @@ def test_a_column_mappings_title_is_not_taken_for_the_owners_comment():
 
 def literals(*patterns):
     """The string literals of the node's modules whose paths match."""
-    files = [file for pattern in patterns for file in Path(formatting.__file__).parent.glob(pattern)]
+    files = [file for pattern in patterns for file in Path(formatting.__file__).parents[1].glob(pattern)]
     parts = (part for file in files for part in ast.walk(ast.parse(file.read_text())))
     return {part.value for part in parts if isinstance(part, ast.Constant) and isinstance(part.value, str)}
 
@@ -131,7 +131,7 @@ def test_a_decisions_warnings_have_the_label_by_which_pages_and_commands_find_th
 
 
 def test_a_plans_warnings_have_the_label_by_which_a_study_selects_them():
-    assert labels("operations/*.py", "tasks/*.py") == {"Warning", "Note"}
+    assert labels("actions/**/*.py", "tasks/*.py") == {"Warning", "Note"}
 
 
 def test_a_jobs_progress_is_found_in_its_notes():

@@ -111,7 +111,7 @@ class Parts:
     """One process's chain, network, peers, driver, synchroniser and relays, as far as `Follower` uses them."""
 
     discovery = SimpleNamespace(book=SimpleNamespace(sample=lambda _: ()))
-    absence = SimpleNamespace(may_follow=lambda _: True)
+    weak_subjectivity = SimpleNamespace(may_follow=lambda _: True)
 
     def __init__(self, node):
         self._node = node

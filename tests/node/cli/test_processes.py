@@ -26,7 +26,7 @@ from tests.node.command_line import run
 from tests.node.stored_homes import home_with
 from tests.processes import is_alive
 from tests.ready_python import ready_python
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, eventually
 
 LOCKED_HOME = """
 import json, os, sys
@@ -141,6 +141,7 @@ def test_stake_is_bonded_and_unbonded_through_the_running_node(background: tuple
 
 def test_killed_node_is_seen_as_stopped_and_starts_again(background: tuple[Home, Harness]) -> None:
     home, _ = background
+    eventually("the first block is stored", lambda: read(home, "status")["height"] > 0)
     assert processes.kill(home) is not None
     assert read(home, "chain", "verify")["is_valid"] is True
     assert home.address_file.exists(), "a killed node leaves its address behind"

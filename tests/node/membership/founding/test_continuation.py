@@ -145,7 +145,7 @@ def spent(genesis: Genesis, state: StateTree, account: AccountId) -> list[tuple[
     """A genesis has one cohort for all sums of a task, so only that of an exact task stays the same."""
     views = (view for view in ContextReader(genesis, account).read(state).tasks if view.participant)
     return [
-        (one.id, one.duty_runner.data_commitment, one.revealed, bool(one.cohort) if one.is_private else one.cohort)
+        (one.id, one.participant.data_commitment, one.revealed, bool(one.cohort) if one.is_private else one.cohort)
         for one in views
     ]
 

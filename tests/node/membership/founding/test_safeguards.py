@@ -25,7 +25,13 @@ from bflnode.node.testnets.guests import add_guest
 from bflnode.node.testnets.homes import make_testnet
 from tests.compat.archives import unpack
 from tests.node.command_line import complaint, read, run
-from tests.node.membership.founding.test_home_setup import NORTH, WEST, found_alone, found_by_files
+from tests.node.membership.founding.test_home_setup import (
+    NORTH,
+    WEST,
+    _tables,  # noqa: F401 - a fixture
+    found_alone,
+    found_by_files,
+)
 
 SAFEGUARDS = {
     # approval, sandbox, waits for the owner's confirmation

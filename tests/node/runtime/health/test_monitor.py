@@ -3,6 +3,7 @@
 import json
 import logging
 import os
+import re
 import shutil
 import signal
 from collections.abc import AsyncIterator, Sequence
@@ -82,7 +83,8 @@ async def test_a_chain_that_lacks_half_of_its_validators_says_who_is_away_and_go
         methods = RpcMethods(node, "")
         health = await methods.health()
         assert health["ready"] is False
-        assert health["reasons"] == methods.unready_reasons()
+        first, second = (re.sub(r"\d+ s\b", "", str(one)) for one in (health["reasons"], methods.unready_reasons()))
+        assert first == second  # but for the seconds that have passed
         [finding] = [finding for finding in health["findings"] if finding["cause"] == "no-quorum"]
         assert finding["whose"] == f"this machine, or the operators of {names[0]}, {names[1]} and {names[2]}"
         assert all(f"{name} (25 %, away, last seen" in finding["text"] for name in names)

@@ -94,6 +94,8 @@ class RunningNode:
 
     def ask(self, method: str, **params: Any) -> Any:
         """Ask over RPC; None while it doesn't answer."""
+        if not self.home.rpc_token_file.exists():  # a request without it could arrive just after the node has started
+            return None
         try:
             return self._rpc.call(method, **params)
         except UnreachableError:

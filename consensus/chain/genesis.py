@@ -157,7 +157,7 @@ class GenesisTask(Record):
     requester: AccountId
     escrow: Amount
     terms: Terms | None = None
-    """What makes it a contract, where `EditionRules.has_contracts` holds."""
+    """The task's terms, which are valid only where `EditionRules.has_contracts` holds."""
     proposes_blocks: bool = False
     """Whether its packing queue proposes blocks although it has terms. A published task cannot ask for this."""
     alternates_proposers: bool = False

@@ -80,7 +80,7 @@ class ForkedWorker:
 
 
 def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:
-    """What `handle.make_worker` needs: starts workers whose torch uses so many threads, with a priority.
+    """The start function for `handle.make_worker`, with the number of torch threads and the priority.
 
     The launcher is the one named by the environment variable `LAUNCHER_VARIABLE`; if it is gone, workers
     are spawned. Workers inherit this process's `core_limit`. After an update in place, no worker starts: its code

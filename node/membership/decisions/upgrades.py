@@ -54,7 +54,7 @@ class ApprovalFile:
 
 
 def corrections(present: int, edition: int) -> dict[str, str]:
-    """What an upgrade between two editions corrects: the fields of `EditionRules`, with their docstrings."""
+    """The corrections of an upgrade between two editions: the fields of `EditionRules`, with their docstrings."""
     before, after = asdict(rules_of(present)), asdict(rules_of(edition))
     [definition] = ast.parse(inspect.getsource(EditionRules)).body
     assert isinstance(definition, ast.ClassDef)

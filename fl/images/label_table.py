@@ -8,7 +8,7 @@ from pathlib import Path, PurePosixPath
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.support.anonymous_file import anonymous_file
-from bflnode.fl.tables.loading import load_mapping
+from bflnode.fl.tables.mapping_file import load_mapping
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.mapping import ColumnMapping, mapping_beside
 from bflnode.fl.tables.values.table import PreambleNote, Table

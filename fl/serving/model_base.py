@@ -22,7 +22,7 @@ from bflnode.fl.scoring.evaluation import log_probabilities
 from bflnode.fl.support.progress import silent
 from bflnode.fl.tables.checks.omitted_cells import WARNING_START
 from bflnode.fl.tables.encoding import PRESENT
-from bflnode.fl.tables.loading import read_rows
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.readers.in_memory import IN_MEMORY, memory_table
 from bflnode.fl.tables.schemas.mapping import parse_mapping
 from bflnode.fl.tables.schemas.python_values import label_array, outcome_values, site_outcome_values
@@ -179,7 +179,7 @@ class ModelBase:
         if table is not None and self._encoder is not None and is_text_model:
             return Unlabelled.of_rows(*encode_text_column(table, text, self._encoder, silent, trained=self.text_column))
         if table is not None and self.schema is not None:
-            return Unlabelled.of_rows(read_rows(table, self.schema, self.column_mapping, mapping=mapping))
+            return Unlabelled.of_rows(load_rows(table, self.schema, self.column_mapping, mapping=mapping))
         raise DatasetError(f"cannot read this {type(source).__name__}: {self._advice()}")
 
     def _threshold(self, threshold: float | None, positive: object) -> Threshold | None:

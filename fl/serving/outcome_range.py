@@ -6,7 +6,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import printable
-from bflnode.fl.tables.loading import Rows
+from bflnode.fl.tables.prediction_rows import Rows
 from bflnode.fl.tables.schemas.columns import NumberColumn, text_of
 
 

@@ -24,7 +24,7 @@ from bflnode.fl.images.listing import list_unlabelled
 from bflnode.fl.images.reader import ImageReader
 from bflnode.fl.loaders.datasets import read_inputs
 from bflnode.fl.support.progress import Progress, silent
-from bflnode.fl.tables.loading import Rows, load_rows
+from bflnode.fl.tables.prediction_rows import Rows, load_rows
 from bflnode.fl.tables.readers.formats import is_table
 from bflnode.fl.tables.schemas.schema import Schema
 

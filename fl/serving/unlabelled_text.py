@@ -9,7 +9,8 @@ from bflnode.fl.encoders import Encoder
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.support.text_file import TextFileError, read_text
 from bflnode.fl.tables.checks.questions import open_questions
-from bflnode.fl.tables.loading import Rows, table_mapping
+from bflnode.fl.tables.mapping_file import table_mapping
+from bflnode.fl.tables.prediction_rows import Rows
 from bflnode.fl.tables.readers.in_memory import MemoryTable
 from bflnode.fl.tables.readers.reading import read_source
 from bflnode.fl.tables.values.table import SpellingNote, Table

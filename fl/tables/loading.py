@@ -1,8 +1,8 @@
-"""A site's file as data to learn from, or to predict from: read, held against the schema, encoded."""
+"""Loads a site's table for training: reads the file, validates it against the schema, and encodes it."""
 
 import logging
 import shlex
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -13,49 +13,40 @@ from numpy.typing import NDArray
 from bflnode.fl.data.duplicate_rows import repeats_warning
 from bflnode.fl.data.samples import DatasetError, LabelledData
 from bflnode.fl.support.progress import Progress, silent
-from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text, read_text
 
 from .checks import time_zones
 from .checks.checking import Checked, checked
-from .checks.guessing import FEW
-from .checks.losses import row_notes
-from .checks.mapped_cells import mapping_text, match_cells, without_cells
-from .checks.omitted_cells import NOTE, may_need_omitted_cells, omission_finding
+from .checks.mapped_cells import match_cells, without_cells
 from .checks.parsing import parse_table
-from .checks.questions import log_questions, open_questions
+from .checks.questions import log_questions
 from .checks.rules import check_column_rules, check_row_rules
 from .draft.draft_options import AUTOMATIC, DraftOptions
 from .draft.drafting import DRAFT_WARNING, Draft, drafted
 from .draft.mapped_values import value_mapping, with_mapped_names, with_mapped_values
-from .encoding import encoded, encoded_inputs
-from .readers.in_memory import MemoryTable
+from .encoding import encoded
+from .mapping_file import (
+    known_columns,
+    load_mapping,
+    used_time_columns,
+    without_columns,
+)
 from .readers.limits import MAX_DRAFT_COLUMNS
-from .readers.reading import SharedRead, read_source
-from .schemas.columns import DATE, CategoryColumn, NumberColumn
-from .schemas.derived import can_derive
+from .readers.reading import SharedRead
 from .schemas.findings import (
     Finding,
     RecodedFinding,
-    UnitFinding,
     UnlistedFinding,
     UnmatchedFinding,
-    WeakUnitFinding,
-    mapping_line,
 )
-from .schemas.mapping import MAX_BYTES, NO_UNIT, ColumnMapping, mapping_beside, parse_mapping
-from .schemas.numeric_codes import unquoted_code_fault
+from .schemas.mapping import NO_UNIT, ColumnMapping, mapping_beside, parse_mapping
 from .schemas.persons import BLANK, find_unit, found_unit_note, hash_identifiers
-from .schemas.python_values import texts_by_value
 from .schemas.schema import Schema
 from .schemas.schema_text import toml_key
 from .schemas.stored_mapping import StoredMapping, with_lines, with_no_unit
-from .schemas.translation import NOTHING, Translated, left_out_rows, translated, translated_labels, without_left_out
+from .schemas.translation import NOTHING, left_out_rows, translated_labels, without_left_out
 from .values.table import Table, name_key
 
 _log = logging.getLogger(__name__)
-
-_BY_SCHEMA_COLUMN = ("column", "factor", "offset", "value")
-"""The keys of a column mapping whose entries have the schema's column names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -148,160 +139,6 @@ class SiteData:
     dropped: int = 0
 
 
-class MisfitError(DatasetError):
-    """A table doesn't fit the schema, for the reasons in `findings`. `summary` is the message without them."""
-
-    def __init__(self, text: str, findings: tuple[Finding, ...]) -> None:
-        super().__init__(text)
-        self.summary, self.findings = text, findings
-        for finding in findings:  # for programs, whose traceback is all that their person sees
-            self.add_note("\n    ".join([f"{finding.column} {finding.text}".strip(), *finding.answers]))
-
-    def __str__(self) -> str:
-        reasons = (" ".join([one.column, one.text, *(f"`{line}`" for line in one.answers)]) for one in self.findings)
-        return "\n- ".join([self.summary, *map(str.strip, reasons)])
-
-
-@dataclass(frozen=True, slots=True)
-class Rows:
-    """All rows of a table, to predict from: a class isn't needed.
-
-    Attributes:
-        table: as the file has it.
-        columns: those of the schema, with the table's values.
-        inputs: (rows, 1, 1, features).
-        remarks: what a person should know about them, a sentence each.
-        notes: by row index, the values that the model does not see as they are written; most rows have none.
-    """
-
-    table: Table
-    columns: tuple[Translated, ...]
-    inputs: NDArray[np.float32]
-    remarks: tuple[str, ...]
-    notes: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
-
-
-def load_rows(path: Path, schema: Schema, stored: bytes = b"", progress: Progress = silent) -> Rows:
-    """Read a table to predict from.
-
-    Args:
-        path: of the file.
-        schema: of the model.
-        stored: what the site has said about an earlier table; a file of answers beside this one counts more.
-        progress: of long reading.
-
-    Raises:
-        MisfitError: something must be settled first.
-        DatasetError: it can't be read.
-    """
-    return read_rows(path, schema, stored, progress)
-
-
-def read_rows(
-    source: Path | MemoryTable, schema: Schema, stored: bytes = b"", progress: Progress = silent, *, mapping: str = ""
-) -> Rows:
-    """`load_rows`, also for a table in memory. The TOML text `mapping` replaces the mapping file beside a table."""
-    own, place = table_mapping(source, mapping)
-    earlier = parse_mapping(stored, place)
-    # The mapping of a registered table also covers the columns that this model does not use.
-    used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
-    unused = {*earlier.column, *earlier.factor, *earlier.offset, *earlier.value} - used
-    own, earlier = _without_columns(own, unused), _without_columns(earlier, unused)
-    reading = replace(own.after(earlier).reading, for_prediction=True, stored_units=schema.version == 1)
-    if isinstance(source, MemoryTable):
-        source = replace(source, spellings=_spellings(schema, own.after(earlier)))
-    table = read_source(source, replace(reading, known_names=known_columns(schema, own.after(earlier))), progress)
-    # Columns that are called otherwise here than in the earlier table are looked for again.
-    here = {
-        name: column
-        for name, column in earlier.column.items()
-        if not column or table.has(column) or can_derive(table, column)
-    }
-    site = own.after(replace(earlier, column=here))
-    outcomes = [schema.target, *(column.name for column in schema.outcome_columns)]
-    site = replace(site, column={**site.column, **dict.fromkeys(outcomes, "")})
-    # Predictions stay at the site, so the privacy questions about guesses that depend on one row need no answer.
-    table, questions = parse_table(table, schema, replace(site, leave_out={}))
-    table = _with_declared_dates(table, schema)
-    # Rows that may be totals or footers get a prediction and a note, but cannot make the table misfit.
-    is_record = ~np.isin(np.arange(table.rows), list(table.structure.row_notes))
-    records = table.rows_where(is_record) if is_record.any() and not is_record.all() else table
-    findings = (*checked(records, schema, site).findings, *check_column_rules(table, schema, own))
-    findings += tuple(finding for finding in questions if not finding.is_serious)
-    findings += tuple(time_zones.check_for_prediction(_time_columns(table, schema, site), site.reading))
-    findings += tuple(_columns_to_restore(table, schema, site, own, place))
-    is_partial = stored.startswith(NOTE.encode()) and may_need_omitted_cells(table, earlier, own)
-    omission = (omission_finding(place),) * is_partial
-    faults = tuple(finding for finding in findings if finding.is_serious)
-    if faults:
-        raise MisfitError(
-            f"{table.path} does not match the model's schema: review these suggestions and write the correct ones "
-            f"into {place}",
-            (*faults, *omission),
-        )
-    columns = tuple(translated(table, column, site) for column in schema.columns)
-    remarks = (*table.notes, *open_questions(table, (*omission, *findings)))
-    notes = row_notes(table, columns, site, schema.clip)
-    doubted = {one.column for one in findings if isinstance(one, UnitFinding) and not isinstance(one, WeakUnitFinding)}
-    for found in (one for one in columns if one.column.name in doubted):
-        rows = np.flatnonzero(~np.isnan(found.values)).tolist()
-        if len(rows) >= FEW:
-            notes |= {row: (*notes.get(row, ()), f"{found.column.name} may be in another unit") for row in rows}
-    return Rows(table, columns, encoded_inputs(table, schema, site), remarks, dict(sorted(notes.items())))
-
-
-def _columns_to_restore(
-    table: Table, schema: Schema, site: ColumnMapping, own: ColumnMapping, place: Path
-) -> Iterator[Finding]:
-    """Inputs that the table has, but that the model's mapping leaves out. The table's `own` mapping can decide."""
-    used = {name_key(name) for name in site.column.values()}
-    for name in (column.name for column in schema.columns):
-        if site.column.get(name) == "" and name not in own.column and table.has(name) and name_key(name) not in used:
-            text = (
-                "is in the table, but counts as missing: the model's column mapping has "
-                f"{mapping_line('column', name, '')}. If the model has learnt it from other sites, use it by writing "
-                f"this into {place}:"
-            )
-            yield Finding(name, text, (mapping_line("column", name, name),))
-
-
-def table_mapping(source: Path | MemoryTable, mapping: str = "") -> tuple[ColumnMapping, Path]:
-    """The column mapping in the TOML text `mapping`, or else beside the file, and its place for messages."""
-    if isinstance(source, Path) and not mapping:
-        place = mapping_beside(source)
-        return parse_mapping(read_mapping_file(place, is_needed=False), place), place
-    place = Path("`model.read(table, mapping='LINES')`")
-    return parse_mapping(mapping.encode(), place), place
-
-
-def _time_columns(table: Table, schema: Schema, mapping: ColumnMapping) -> list[time_zones.TimeColumn]:
-    """The file's columns of dates that the schema uses, also in expressions."""
-    dates = (one.name for one in schema.columns if isinstance(one, NumberColumn) and one.unit == DATE)
-    names = [mapping.column.get(name, name) for name in dates]
-    return list(time_zones.time_columns(table, [*filter(None, names), *(one.name for one in table.parsed.values())]))
-
-
-def _with_declared_dates(table: Table, schema: Schema) -> Table:
-    """Empty and unreadable cells show no type. They must not misfit a date, however many of them a batch has."""
-    parsed = dict(table.parsed)
-    for column in schema.columns:
-        if isinstance(column, NumberColumn) and column.unit == DATE and (own := parsed.get(column.name)):
-            numbers = table.column(own.name).numbers
-            if numbers is None or np.isnan(numbers).all():
-                parsed[column.name] = replace(own, is_date=True)
-    return replace(table, parsed=parsed)
-
-
-def _spellings(schema: Schema, mapping: ColumnMapping) -> dict[str, dict[object, str]]:
-    """`MemoryTable.spellings`: a number or boolean is the level that equals it, and among numbers True is 1."""
-    found = {}
-    for column in schema.columns:
-        levels = column.levels if isinstance(column, CategoryColumn) else ("0", "1")
-        texts = texts_by_value(levels) | texts_by_value(mapping.value.get(column.name, {}))
-        found[column.name] = texts
-    return found | {own: found[name] for name, own in mapping.column.items() if name in found}
-
-
 def read_site(path: Path, options: TableOptions = UNKNOWN, progress: Progress = silent) -> SiteTable:
     """Read a site's file.
 
@@ -364,7 +201,7 @@ def _draft(
     if own != site.answers:
         text = "%s: the mapping's renamed columns, factors and offsets do not change the drafted schema itself"
         _log.warning(text, site.table.path)
-    own = _without_columns(own, values.keys() - set(known_columns(draft.schema, own)))
+    own = without_columns(own, values.keys() - set(known_columns(draft.schema, own)))
     return _select_rows(replace(site, answers=own), draft.schema), draft
 
 
@@ -373,7 +210,7 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
     place = options.answers or mapping_beside(path)
     text, mapping = load_mapping(place, is_needed=options.answers is not None)
     if options.schema is not None:
-        mapping = _without_columns(mapping, options.unoffered)
+        mapping = without_columns(mapping, options.unoffered)
     if options.schema is not None and options.target:
         if options.schema.is_dictionary:
             raise DatasetError("a data dictionary has no target, because each task names its own: omit --outcome")
@@ -414,27 +251,10 @@ def _check_excluded(table: Table, schema: Schema, mapping: ColumnMapping, exclud
             raise DatasetError(f"column {name!r} is imported as {other}: give that name to --exclude")
 
 
-def known_columns(schema: Schema | None, mapping: ColumnMapping, *named: str) -> tuple[str, ...]:
-    """The names that a file's header should have, by the schema, the column mapping and the command's options."""
-    shared = (
-        [] if schema is None else [schema.target, *(one.name for one in (*schema.columns, *schema.outcome_columns))]
-    )
-    names = (*(mapping.column.get(name, name) for name in shared), mapping.unit, *named)
-    return tuple(name for name in names if name not in ("", NO_UNIT))
-
-
 def _with_doubts(message: str, table: Table) -> str:
     """A table that was misread as a whole lacks a column for that reason."""
     doubts = [f"{doubt.question} {doubt.remedy}" for doubt in table.doubts if doubt.column is None]
     return ". ".join([message, *doubts])
-
-
-def _without_columns(mapping: ColumnMapping, names: Container[str]) -> ColumnMapping:
-    kept: dict[str, Any] = {
-        key: {name: value for name, value in getattr(mapping, key).items() if name not in names}
-        for key in _BY_SCHEMA_COLUMN
-    }
-    return replace(mapping, **kept)
 
 
 def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
@@ -447,7 +267,7 @@ def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
     used = without_left_out(whole, mapping)
     findings += check_privacy_unit(used, schema, mapping, is_found=site.is_unit_found)
     if schema is not None:
-        findings += time_zones.check_for_training(_time_columns(used, schema, mapping), mapping.reading)
+        findings += time_zones.check_for_training(used_time_columns(used, schema, mapping), mapping.reading)
     cells = None if schema is None else match_cells(whole, mapping)
     if cells is not None:
         cells = cells[~left_out_rows(whole, mapping)]
@@ -508,7 +328,7 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     if serious:
         raise DatasetError(_refusal(path, options, serious))
     log_questions(site.table, findings)
-    times = _time_columns(site.table, schema, site.answers)
+    times = used_time_columns(site.table, schema, site.answers)
     conventions = list(time_zones.applied_conventions(site.table, times, site.answers.reading))
     site = replace(site, answers_text=with_lines(site.answers_text, conventions))
     data = encoded(site.table, schema, site.answers)
@@ -577,24 +397,6 @@ def _ignored_columns(site: SiteTable, schema: Schema) -> Iterator[Finding]:
             yield Finding(column.name, f"is in the file, but counts as missing: the stored column mapping has {rule}")
 
 
-def prediction_mapping(text: bytes, schema: Schema) -> str:
-    """The part of a site's column mapping that `load_rows` applies to later tables; empty if there is none.
-
-    It has no comments, no `leave_out` and nothing on the identifier column. It can still quote one person's cell, so a
-    model that may be shared gets `shared_mapping`.
-    """
-    document = parse_toml_text(decode(text))
-    kept: dict[str, Any] = {key: document[key] for key in ("decimal", "day_first") if key in document}
-    for key in ("missing", "decimal_in", "suffix", "time_zone"):
-        kept[key] = {name: value for name, value in document.get(key, {}).items() if name != document.get("unit")}
-    used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
-    for key in _BY_SCHEMA_COLUMN:
-        kept[key] = {name: value for name, value in document.get(key, {}).items() if name in used}
-    # The names of unused columns stay, so that `load_rows` also skips them in the mapping beside a table.
-    kept["column"] |= {name: "" for key in _BY_SCHEMA_COLUMN for name in document.get(key, {}) if name not in used}
-    return mapping_text({key: value for key, value in kept.items() if value != {}})
-
-
 def _check_advice(path: Path, options: TableOptions, *flags: str) -> str:
     """The command that checks the table with the same options, after one that drafts the schema if there is none."""
     given = {"--answers": options.answers if isinstance(options.answers, Path) else None, "--unit": options.unit}
@@ -605,24 +407,3 @@ def _check_advice(path: Path, options: TableOptions, *flags: str) -> str:
         return check
     draft = [str(path), "--outcome", options.target, *options.draft.arguments(), *kept, "-o", place]
     return f"after `bflnode data schema {shlex.join(draft)}`, {check}"
-
-
-def load_mapping(place: Path | StoredMapping, *, is_needed: bool) -> tuple[bytes, ColumnMapping]:
-    """The text and the entries of a column mapping file, or of a dataset's stored mapping."""
-    text = place.read() if isinstance(place, StoredMapping) else read_mapping_file(place, is_needed=is_needed)
-    return text, parse_mapping(text, Path(str(place)))
-
-
-def read_mapping_file(place: Path, *, is_needed: bool) -> bytes:
-    """A file of answers; empty where there is none and none is needed."""
-    if not is_needed and not place.is_file() and not place.is_symlink():
-        return b""
-    try:
-        text = read_text(place, MAX_BYTES)
-    except OSError as error:
-        raise DatasetError(f"{place}: {error.strerror}: check the path of the column mapping file") from error
-    except TextFileError as error:
-        raise DatasetError(f"{place} {error}") from error
-    if fault := unquoted_code_fault(text):
-        raise DatasetError(f"{place}: {fault}")
-    return text.encode()

@@ -9,7 +9,7 @@ from bflnode.fl.data.samples import Shard
 
 from .checks.mapped_cells import entry_names, rare_cells, without_cells
 from .checks.omitted_cells import NOTE
-from .loading import prediction_mapping
+from .mapping_file import prediction_mapping
 from .schemas.mapping import parse_mapping
 from .schemas.schema import Schema
 from .values.table import MIN_PERSONS

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from bflnode.fl.data.folder_dataset import stored_folder
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard, printable
-from bflnode.fl.tables.loading import read_mapping_file
+from bflnode.fl.tables.mapping_file import read_mapping_file
 from bflnode.fl.tables.schemas.findings import mapping_line
 from bflnode.fl.tables.schemas.mapping import mapping_beside, parse_mapping
 from bflnode.fl.tables.schemas.schema import Schema

@@ -11,7 +11,7 @@ from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.recipes.runner.local_tensors import LOCAL_FILE
-from bflnode.fl.tables.loading import prediction_mapping
+from bflnode.fl.tables.mapping_file import prediction_mapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home
 from bflnode.node.ingest.recipes import RecipeStore

@@ -112,7 +112,7 @@ def model_eval(
     For a table it also compares the global model, the personalised model and the local-only baseline by AUC and log
     loss (RMSE and R² for a numeric target), and plots their calibration.
     """
-    from bflnode.fl.tables.loading import MisfitError
+    from bflnode.fl.tables.prediction_rows import MisfitError
     from bflnode.node.actions.prediction.predictor import keeps_last_update
     from bflnode.node.models.model_files import own_module
 

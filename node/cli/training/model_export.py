@@ -364,7 +364,7 @@ def _kind_to_export(found: "learning_types.Model", which: str, options: list[str
 
 def _with_column_mapping(description: "ModelDescription", predictor: "Predictor") -> "ModelDescription":
     """Add what `model predict` takes from the local dataset: its mapping, and its schema if the task has none."""
-    from bflnode.fl.tables.loading import prediction_mapping
+    from bflnode.fl.tables.mapping_file import prediction_mapping
     from bflnode.fl.tables.schemas.schema import Schema
     from bflnode.fl.tables.shared_mapping import omission_warning, shared_mapping
 

@@ -309,7 +309,7 @@ def _predict_with_export(
 
 @contextmanager
 def _prediction_errors(output: Path | None) -> Iterator[None]:
-    from bflnode.fl.tables.loading import MisfitError
+    from bflnode.fl.tables.prediction_rows import MisfitError
 
     try:
         yield

@@ -17,7 +17,8 @@ from bflnode.fl.linkage.former_people import Former
 from bflnode.fl.linkage.people import People
 from bflnode.fl.linkage.row_matching import is_renumbered
 from bflnode.fl.linkage.table_matching import Tokens, linked_rows
-from bflnode.fl.tables.loading import UNKNOWN, TableOptions, known_columns, load_mapping
+from bflnode.fl.tables.loading import UNKNOWN, TableOptions
+from bflnode.fl.tables.mapping_file import known_columns, load_mapping
 from bflnode.fl.tables.readers.reading import SharedRead
 from bflnode.fl.tables.schemas.mapping import mapping_beside
 from bflnode.fl.tables.schemas.stored_mapping import StoredMapping

@@ -20,7 +20,8 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.serving.blocks import in_blocks
 from bflnode.fl.tables.checks.omitted_cells import NOTE
-from bflnode.fl.tables.loading import MisfitError, TableOptions, load_table
+from bflnode.fl.tables.loading import TableOptions, load_table
+from bflnode.fl.tables.prediction_rows import MisfitError
 from bflnode.fl.tables.schemas.columns import DATE, CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import derivation

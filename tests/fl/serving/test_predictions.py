@@ -13,7 +13,7 @@ from bflnode.fl.scoring.decision_rule import prediction_of
 from bflnode.fl.serving.predictions import Predictions
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.serving.unlabelled import Unlabelled, read_unlabelled
-from bflnode.fl.tables.loading import MisfitError
+from bflnode.fl.tables.prediction_rows import MisfitError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.models.prediction_file import save_predictions

@@ -17,7 +17,7 @@ from torchvision.io import decode_image
 
 import bflnode
 from bflnode.fl.data._input_record import ImageTransform, InputRecord
-from bflnode.fl.tables.loading import MisfitError, load_rows
+from bflnode.fl.tables.prediction_rows import MisfitError, load_rows
 from bflnode.fl.tables.schemas.columns import DATE, CategoryColumn, NumberColumn
 from tests.fl.models.gam_models import schema_of
 from tests.fl.serving.table_files import write_model

@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 
 from bflnode.fl.data.samples import DatasetError, Shard
-from bflnode.fl.tables.loading import TableOptions, load_table, read_rows
+from bflnode.fl.tables.loading import TableOptions, load_table
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.readers.in_memory import memory_table
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.stored_mapping import with_lines
@@ -74,7 +75,7 @@ def test_prediction_reads_an_imported_table_as_training_did(tmp_path, is_registe
         frame = pd.read_csv(copy := path.rename(tmp_path / "new.csv"), dtype=str, keep_default_na=False)
         frame.to_parquet(parquet := tmp_path / "new.parquet")
         for form in copy, parquet, memory_table(frame):
-            found = read_rows(form, schema, mapping).inputs
+            found = load_rows(form, schema, mapping).inputs
             np.testing.assert_allclose(found, trained.inputs, atol=1e-6, err_msg=f"seed {seed}")
     assert accepted >= len(seeds) / 2
 
@@ -91,4 +92,4 @@ def test_a_merged_level_that_looks_like_a_missing_value_stays_other(tmp_path, le
     view = view_of(Shard(table, table), derivation(dictionary, schema))
 
     assert view.train.inputs[2, 0, 0].tolist() == [0, 0, 2]
-    assert read_rows(path, schema, view.answers).inputs.tolist() == view.train.inputs.tolist()
+    assert load_rows(path, schema, view.answers).inputs.tolist() == view.train.inputs.tolist()

@@ -1,6 +1,7 @@
 """The part of a column mapping that goes into an exported model."""
 
-from bflnode.fl.tables.loading import load_rows, prediction_mapping
+from bflnode.fl.tables.mapping_file import prediction_mapping
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.schemas.schema import Schema
 
 SCHEMA = Schema.from_document(

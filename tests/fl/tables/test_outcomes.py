@@ -11,7 +11,8 @@ from bflnode.fl.data.splitting import all_records, split_by_key
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import UnknownArchitecture, architecture
-from bflnode.fl.tables.loading import TableOptions, load_rows, load_table
+from bflnode.fl.tables.loading import TableOptions, load_table
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaError, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema, schema_text

@@ -12,7 +12,8 @@ from bflnode.fl.linkage.row_matching import identifier_hashes, without_rows
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.checks.mapped_cells import untraced_entries, without_counts
-from bflnode.fl.tables.loading import MisfitError, TableOptions, load_rows
+from bflnode.fl.tables.loading import TableOptions
+from bflnode.fl.tables.prediction_rows import MisfitError, load_rows
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.stored_mapping import editable_lines
 from bflnode.fl.tables.shared_mapping import SiteMapping, shared_mapping

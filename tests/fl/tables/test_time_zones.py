@@ -7,7 +7,8 @@ import pytest
 
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
-from bflnode.fl.tables.loading import TableOptions, load_table, read_rows
+from bflnode.fl.tables.loading import TableOptions, load_table
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.readers.in_memory import memory_table
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.stored_mapping import StoredMapping
@@ -63,7 +64,7 @@ def test_every_form_is_read_as_in_training(tmp_path, caplog, zone, suffix, state
 
     assert tomllib.loads(mapping) == {"time_zone": {"seen": convention}}
     for form in forms(frame, tmp_path):
-        rows = read_rows(form, SCHEMA, mapping.encode())
+        rows = load_rows(form, SCHEMA, mapping.encode())
         assert (rows.inputs, rows.remarks) == (pytest.approx(trained, abs=1e-6), ())
 
 
@@ -71,7 +72,7 @@ def test_every_form_is_read_as_in_training(tmp_path, caplog, zone, suffix, state
 def test_a_model_without_a_record_predicts_as_before_and_warns_until_told(tmp_path, convention):
     frame, line = frame_in("America/Los_Angeles"), f'time_zone.seen = "{convention}"'
     for form, before in zip(forms(frame, tmp_path), ["UTC", *["local"] * 4], strict=True):
-        rows, told = read_rows(form, SCHEMA), read_rows(form, SCHEMA, mapping=line)
+        rows, told = load_rows(form, SCHEMA), load_rows(form, SCHEMA, mapping=line)
         assert rows.inputs[:, 0, 0, 0] == pytest.approx(days(frame, before), abs=1e-6)
         assert [line in remark for remark in rows.remarks] == [True]
         assert (told.inputs[:, 0, 0, 0], told.remarks) == (pytest.approx(days(frame, convention), abs=1e-6), ())
@@ -81,9 +82,9 @@ def test_a_model_without_a_record_predicts_as_before_and_warns_until_told(tmp_pa
 def test_times_that_cannot_be_converted_get_a_warning(tmp_path, convention, zone, text):
     line = f'time_zone.seen = "{convention}"'
     for form in forms(frame_in(zone), tmp_path):
-        (remark,) = read_rows(form, SCHEMA, line.encode()).remarks
+        (remark,) = load_rows(form, SCHEMA, line.encode()).remarks
         assert remark.startswith(f"seen {text}")
-        assert read_rows(form, SCHEMA, line.encode(), mapping=line).remarks == ()
+        assert load_rows(form, SCHEMA, line.encode(), mapping=line).remarks == ()
 
 
 def test_a_later_export_in_another_format_keeps_the_convention(tmp_path):

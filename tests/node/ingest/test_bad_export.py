@@ -12,7 +12,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.cli.datasets import unlisted_values
-from bflnode.node.cli.training import tasks
+from bflnode.node.cli.training import task_publish
 from bflnode.node.config.home import Home
 from tests.fl.tables.tables import csv_of
 from tests.node.command_line import complaint, read, run
@@ -94,8 +94,8 @@ def test_a_terminal_can_swap_the_codes_keep_them_or_refuse_the_file(monkeypatch,
 
 
 def test_the_rare_hint_is_published_and_the_dataset_fits_the_task(monkeypatch):
-    drafts, draft = [], tasks.draft_for_chain
-    monkeypatch.setattr(tasks, "draft_for_chain", lambda *given: drafts.append(draft(*given)) or drafts[-1])
+    drafts, draft = [], task_publish.draft_for_chain
+    monkeypatch.setattr(task_publish, "draft_for_chain", lambda *given: drafts.append(draft(*given)) or drafts[-1])
     found("north")
     read("data", "schema", write("own.csv", patients(400)), "--outcome", "y", "-o", "y.toml")
     read("data", "add", "shard", "own.csv", "--schema", "y.toml", "--home", "north")

@@ -8,7 +8,7 @@ import pytest
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.cli.training.tasks import draft_for_chain
+from bflnode.node.cli.training.task_publish import draft_for_chain
 from bflnode.node.queries.tasks import Roster, expected_sites
 from tests.consensus.deciding import decision, member, new_actor, removal, replace_key
 from tests.consensus.economy.contract_harness import accept, network, ordered, publish

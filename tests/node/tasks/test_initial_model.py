@@ -14,7 +14,7 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.model_file import ModelDescription, read_model
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse, serialize
-from bflnode.node.cli.training.tasks import draft_for_chain
+from bflnode.node.cli.training.task_publish import draft_for_chain
 from bflnode.node.config.home import HomeError, make_home
 from bflnode.node.experiments.round import model_id
 from bflnode.node.membership.founding.network_file import kept_copy, read_agreement

@@ -5,7 +5,8 @@ import pytest
 
 from bflnode.fl.tables.checks.checking import checked
 from bflnode.fl.tables.draft.drafting import drafted
-from bflnode.fl.tables.loading import TableOptions, load_rows, read_site
+from bflnode.fl.tables.loading import TableOptions, read_site
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.sites import common_schema
 from bflnode.fl.tables.views.roles import Roles, dictionary_of, with_roles

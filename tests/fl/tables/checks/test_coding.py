@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from bflnode.fl.tables.checks.checking import checked
-from bflnode.fl.tables.loading import TableOptions, load_rows, load_table, read_site
+from bflnode.fl.tables.loading import TableOptions, load_table, read_site
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.readers.reading import read_table
 from tests.fl.tables.checks.test_parsing import schema_of
 from tests.fl.tables.tables import csv_of, table_of

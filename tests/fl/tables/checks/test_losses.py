@@ -10,7 +10,8 @@ from bflnode.fl.tables.checks.parsing import ensure_parsed
 from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.encoding import encoded_inputs
-from bflnode.fl.tables.loading import TableOptions, load_rows, load_table
+from bflnode.fl.tables.loading import TableOptions, load_table
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.mapping import ColumnMapping
 from bflnode.fl.tables.values.table import Reading

@@ -8,7 +8,8 @@ import pytest
 
 from bflnode.fl.tables.checks.checking import checked
 from bflnode.fl.tables.draft.drafting import drafted
-from bflnode.fl.tables.loading import MisfitError, TableOptions, draft_site, load_rows, load_table, read_site
+from bflnode.fl.tables.loading import TableOptions, draft_site, load_table, read_site
+from bflnode.fl.tables.prediction_rows import MisfitError, load_rows
 from bflnode.fl.tables.readers.reading import read_table
 from tests.fl.tables.checks.test_parsing import schema_of
 from tests.fl.tables.tables import csv_of

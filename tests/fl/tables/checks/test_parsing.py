@@ -10,7 +10,8 @@ import pytest
 from pyarrow import parquet
 
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.tables.loading import TableOptions, load_rows, load_table, read_site
+from bflnode.fl.tables.loading import TableOptions, load_table, read_site
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.schemas.schema import Schema

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from bflnode.fl.tables.draft.drafting import drafted
-from bflnode.fl.tables.loading import load_rows
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.readers.reading import read_table
 from tests.fl.tables.tables import csv_of, table_of
 

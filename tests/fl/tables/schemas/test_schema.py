@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bflnode.fl.support.characters import is_printable
-from bflnode.fl.tables.loading import load_rows
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaError, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema, schema_text

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pytest
 from pyarrow import parquet
 
-from bflnode.fl.tables.loading import load_rows
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.readers.date_formats import date_unit, stored_date
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.readers.short_floats import widened

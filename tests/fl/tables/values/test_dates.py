@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.fl.tables.loading import load_rows
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.dates import days_since_epoch, written_date

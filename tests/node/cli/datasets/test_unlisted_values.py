@@ -16,7 +16,8 @@ import trio
 
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.tables.loading import TableOptions, load_rows, load_table
+from bflnode.fl.tables.loading import TableOptions, load_table
+from bflnode.fl.tables.prediction_rows import load_rows
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.cli.admin.invitation import join_by_invitation

@@ -14,7 +14,7 @@ from bflnode.consensus.chain.terms import task_files, terms_in_force
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import derivation
-from bflnode.node.cli.training import tasks
+from bflnode.node.cli.training import task_publish
 from bflnode.node.config.home import Home
 from tests.node.command_line import complaint, read, run
 from tests.node.testnets.auto.trials import created, task_of
@@ -40,8 +40,8 @@ def data(tmp_path, monkeypatch):
 @pytest.fixture
 def drafts(monkeypatch):
     """The tasks that `task publish` has drafted."""
-    found, draft = [], tasks.draft_for_chain
-    monkeypatch.setattr(tasks, "draft_for_chain", lambda *given: found.append(draft(*given)) or found[-1])
+    found, draft = [], task_publish.draft_for_chain
+    monkeypatch.setattr(task_publish, "draft_for_chain", lambda *given: found.append(draft(*given)) or found[-1])
     return found
 
 

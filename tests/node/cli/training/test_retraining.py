@@ -15,7 +15,7 @@ from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.node.cli.datasets import approval
-from bflnode.node.cli.training import tasks
+from bflnode.node.cli.training import task_publish
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
@@ -105,8 +105,8 @@ class Consortium:
         self.chain.registers = False
         self.chain.block()
         self.names = {name: account_text(key.account) for name, key in zip(NAMES, self.chain.keys, strict=True)}
-        draft = tasks.draft_for_chain
-        monkeypatch.setattr(tasks, "draft_for_chain", lambda *given: self._drafted(draft(*given)))
+        draft = task_publish.draft_for_chain
+        monkeypatch.setattr(task_publish, "draft_for_chain", lambda *given: self._drafted(draft(*given)))
 
     def _drafted(self, draft):
         self.drafts.append(draft)

@@ -1,0 +1,95 @@
+"""Reads a site's column mapping, and selects the entries and columns that a schema uses."""
+
+from collections.abc import Container
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text, read_text
+
+from .checks import time_zones
+from .checks.mapped_cells import mapping_text
+from .readers.in_memory import MemoryTable
+from .schemas.columns import DATE, NumberColumn
+from .schemas.mapping import MAX_BYTES, NO_UNIT, ColumnMapping, mapping_beside, parse_mapping
+from .schemas.numeric_codes import unquoted_code_fault
+from .schemas.schema import Schema
+from .schemas.stored_mapping import StoredMapping
+from .values.table import Table
+
+_BY_SCHEMA_COLUMN = ("column", "factor", "offset", "value")
+"""The keys of a column mapping whose entries have the schema's column names."""
+
+
+def table_mapping(source: Path | MemoryTable, mapping: str = "") -> tuple[ColumnMapping, Path]:
+    """The column mapping in the TOML text `mapping`, or else beside the file, and its place for messages."""
+    if isinstance(source, Path) and not mapping:
+        place = mapping_beside(source)
+        return parse_mapping(read_mapping_file(place, is_needed=False), place), place
+    place = Path("`model.read(table, mapping='LINES')`")
+    return parse_mapping(mapping.encode(), place), place
+
+
+def used_time_columns(table: Table, schema: Schema, mapping: ColumnMapping) -> list[time_zones.TimeColumn]:
+    """The file's columns of dates that the schema uses, also in expressions."""
+    dates = (one.name for one in schema.columns if isinstance(one, NumberColumn) and one.unit == DATE)
+    names = [mapping.column.get(name, name) for name in dates]
+    return list(time_zones.time_columns(table, [*filter(None, names), *(one.name for one in table.parsed.values())]))
+
+
+def known_columns(schema: Schema | None, mapping: ColumnMapping, *named: str) -> tuple[str, ...]:
+    """The names that a file's header should have, by the schema, the column mapping and the command's options."""
+    shared = (
+        [] if schema is None else [schema.target, *(one.name for one in (*schema.columns, *schema.outcome_columns))]
+    )
+    names = (*(mapping.column.get(name, name) for name in shared), mapping.unit, *named)
+    return tuple(name for name in names if name not in ("", NO_UNIT))
+
+
+def without_columns(mapping: ColumnMapping, names: Container[str]) -> ColumnMapping:
+    """The mapping without its entries for these columns of the schema."""
+    kept: dict[str, Any] = {
+        key: {name: value for name, value in getattr(mapping, key).items() if name not in names}
+        for key in _BY_SCHEMA_COLUMN
+    }
+    return replace(mapping, **kept)
+
+
+def prediction_mapping(text: bytes, schema: Schema) -> str:
+    """The part of a site's column mapping that `load_rows` applies to later tables; empty if there is none.
+
+    It has no comments, no `leave_out` and nothing on the identifier column. It can still quote one person's cell, so a
+    model that may be shared gets `shared_mapping`.
+    """
+    document = parse_toml_text(decode(text))
+    kept: dict[str, Any] = {key: document[key] for key in ("decimal", "day_first") if key in document}
+    for key in ("missing", "decimal_in", "suffix", "time_zone"):
+        kept[key] = {name: value for name, value in document.get(key, {}).items() if name != document.get("unit")}
+    used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
+    for key in _BY_SCHEMA_COLUMN:
+        kept[key] = {name: value for name, value in document.get(key, {}).items() if name in used}
+    # The names of unused columns stay, so that `load_rows` also skips them in the mapping beside a table.
+    kept["column"] |= {name: "" for key in _BY_SCHEMA_COLUMN for name in document.get(key, {}) if name not in used}
+    return mapping_text({key: value for key, value in kept.items() if value != {}})
+
+
+def load_mapping(place: Path | StoredMapping, *, is_needed: bool) -> tuple[bytes, ColumnMapping]:
+    """The text and the entries of a column mapping file, or of a dataset's stored mapping."""
+    text = place.read() if isinstance(place, StoredMapping) else read_mapping_file(place, is_needed=is_needed)
+    return text, parse_mapping(text, Path(str(place)))
+
+
+def read_mapping_file(place: Path, *, is_needed: bool) -> bytes:
+    """A file of answers; empty where there is none and none is needed."""
+    if not is_needed and not place.is_file() and not place.is_symlink():
+        return b""
+    try:
+        text = read_text(place, MAX_BYTES)
+    except OSError as error:
+        raise DatasetError(f"{place}: {error.strerror}: check the path of the column mapping file") from error
+    except TextFileError as error:
+        raise DatasetError(f"{place} {error}") from error
+    if fault := unquoted_code_fault(text):
+        raise DatasetError(f"{place}: {fault}")
+    return text.encode()

@@ -20,10 +20,11 @@ from bflnode.consensus.economy.reputation import POINT, TaskConduct, advanced, e
 from bflnode.consensus.economy.reputation_history import stored_shapley_values
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.state.tables import SETTLED, TASKS, settled_key
+from bflnode.consensus.state.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
 from bflnode.consensus.state.tree import StateReader
 from bflnode.node.api.bars import BAR_EFFECT, bar_reason
 from bflnode.node.api.named_metrics import format_metric, metric_names
+from bflnode.node.api.statement import participant_status
 from bflnode.node.chain.participation import EXCLUSION_REASONS, has_expelled, task_label
 from bflnode.node.chain.task_reputation import neutral_reason, task_bar
 from bflnode.node.chain.task_result import was_cancelled
@@ -125,7 +126,11 @@ class RoundLog:
     def _explain_absence(self, state: StateReader, task: Task) -> str:
         """Why this node was no client of a round, in a few words. A bar also gets a line of its own, once per task."""
         if (bar := task_bar(state, task, self._account)) is None:
-            return "this node did not train" + " (expelled)" * has_expelled(state, task, self._account)
+            if (own := PARTICIPANTS.get(state, participant_key(task.id, self._account))) is None:
+                return "this node did not train (not registered)"
+            is_out = has_expelled(state, task, self._account)
+            status = participant_status(own.misses, is_leaving=own.is_leaving, is_expelled=is_out)
+            return f"this node did not train ({status if own.is_leaving else 'registered after the round began'})"
         if task.id != self._explained_bar:
             self._explained_bar = task.id
             ROUND_LOGGER.info(

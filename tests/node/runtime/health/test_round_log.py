@@ -94,3 +94,21 @@ def test_a_damaged_position_is_reported_and_replaced(start, caplog, tmp_path, co
     harness.play_round()
     start(harness)
     assert (caplog.text.count("is unreadable"), logged(caplog)) == (1, [1])
+
+
+def test_a_node_that_did_not_train_reads_why(tmp_path, caplog):
+    caplog.set_level("INFO", ROUND_LOGGER.name)
+    harness = ordered(rounds=5)
+    log = RoundLog(harness.account(REQUESTER), Journal(tmp_path), dict, 0)
+
+    for change in (None, harness.register, harness.leave, None):
+        if change:
+            harness.block(change(REQUESTER))
+        harness.play_round()
+        log.follow(harness.tree)
+
+    assert re.findall(r"round (\d): this node did not train \((.*?)\)", caplog.text) == [
+        ("1", "not registered"),
+        ("2", "registered after the round began"),
+        ("4", "left"),
+    ]

@@ -14,6 +14,7 @@ from bflnode.node.ingest.datasets import SUFFIX, recipe_input, summary
 from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.support.private_files import make_private_folder
 from bflnode.storage.errors import disk_errors
 
 from .errors import SettingsError
@@ -72,6 +73,6 @@ def _require_approval(home: Home, name: str, recipe: str) -> None:
 def _write_stand_in(dataset_file: Path, path: Path) -> Path:
     generated = stand_in(load_shard(dataset_file, exact=False).train)
     with disk_errors(path, "writing generated samples"):
-        path.parent.mkdir(mode=0o700, exist_ok=True)
+        make_private_folder(path.parent)
         save_shard(path, generated)
     return path

@@ -21,6 +21,7 @@ from bflnode.fl.support.text_file import parse_json
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.ingest.examples import PREFIX, split_source
+from bflnode.node.support.private_files import make_private_folder
 from bflnode.node.tasks.task_file import flatten
 from bflnode.storage.durable import is_present, sync_folder
 from bflnode.storage.errors import disk_errors
@@ -136,7 +137,7 @@ class RequestLog:
     def add(self, entry: LoggedRequest) -> None:
         """Append a request durably."""
         with disk_errors(self._path, "recording the request"):
-            self._path.parent.mkdir(mode=0o700, exist_ok=True)
+            make_private_folder(self._path.parent)
             with self._path.open("ab", buffering=0) as file:
                 file.write(b"\n" + json.dumps(asdict(entry)).encode())
                 os.fsync(file.fileno())

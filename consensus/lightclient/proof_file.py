@@ -353,11 +353,11 @@ def check_proof(body: Body, trust: Trust, clock: Clock) -> CheckedProof:
     """
     verified = verify_light_chain(body.chain, trust, clock)
     if isinstance(body, ArchivedBody):
-        return CheckedProof(verified, _proven(verified.header, _read(ArchivedClaim, body.claim)))
+        return CheckedProof(verified, _proven(verified.header, read_record(ArchivedClaim, body.claim)))
     if isinstance(body, SelectedBody):
-        return CheckedProof(verified, _proven(verified.header, _read(SelectedClaim, body.claim)))
+        return CheckedProof(verified, _proven(verified.header, read_record(SelectedClaim, body.claim)))
     if isinstance(body, AnalysisBody):
-        return CheckedProof(verified, _proven(verified.header, _read(AnalysisClaim, body.claim)))
+        return CheckedProof(verified, _proven(verified.header, read_record(AnalysisClaim, body.claim)))
     claim_type = ResultClaim if isinstance(body, ResultBody) else CLAIMS[body.kind]
     claim = claim_type.from_bytes(body.claim, max_bytes=len(body.claim))
     return CheckedProof(verified, _proven(verified.header, claim))
@@ -371,7 +371,7 @@ def _proven(header: Header, claim: Claim, archived: EntryProof | None = None) ->
         return describe_result(*_proven_round(header, claim.result, claim.settled), claim.model)
     if isinstance(claim, BalanceClaim):
         value = verify_proof(header.state_root, ACCOUNTS.prefix + claim.account, claim.state)
-        return ProvenBalance(claim.account, None if value is None else _read(Account, value))
+        return ProvenBalance(claim.account, None if value is None else read_record(Account, value))
     if isinstance(claim, TransactionClaim):
         verify_inclusion(leaf_hash(claim.transaction), claim.index, claim.leaves, claim.path, header.transactions_root)
         return ProvenTransaction(Transaction.from_bytes(claim.transaction, max_bytes=len(claim.transaction)))
@@ -410,11 +410,11 @@ def _proven_round(
         settled_value = verify_proof(header.state_root, settled_entry, claim.settled_state)
     else:
         summary = verify_proof(header.state_root, SUMMARIES.prefix + claim.task, claim.settled_state)
-        settled_value = summary and verify_archived(_read(TaskSummary, summary), settled_entry, archived)
+        settled_value = summary and verify_archived(read_record(TaskSummary, summary), settled_entry, archived)
     task_value = verify_proof(header.state_root, TASKS.prefix + claim.task, claim.task_state)
     if settled_value is None or task_value is None:
         raise Rejection(Reason.WRONG_ROUND, fault="no such learning round is settled", number=claim.number)
-    return _read(Task, task_value), _read(SettledRound, settled_value)
+    return read_record(Task, task_value), read_record(SettledRound, settled_value)
 
 
 def describe_result(task: Task, settled: SettledRound, model: BlobId = NO_BLOB) -> ProvenResult:
@@ -488,5 +488,6 @@ def _approvals(settled: SettledRound) -> int:
     return sum(attestation.fault is Fault.NONE for attestation in settled.attestations)
 
 
-def _read(kind: type[RecordType], value: bytes) -> RecordType:
+def read_record(kind: type[RecordType], value: bytes) -> RecordType:
+    """Decode a record inside a proof, whose size the proof's own limit has already bounded."""
     return kind.from_bytes(value, max_bytes=len(value))

@@ -209,11 +209,6 @@ class Machine:
         """The validators of whom a message of this height is known."""
         return frozenset(self._highest_rounds)
 
-    @property
-    def has_decided(self) -> bool:
-        """Whether `Decide` has been given out."""
-        return self.current_step is Step.DECIDED
-
     def precommits(self, round_: int) -> tuple[Vote, ...]:
         """All precommits of a round that are known, in the order of validators."""
         return self._votes.votes_of(round_, PRECOMMIT)

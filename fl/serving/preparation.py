@@ -25,6 +25,7 @@ from bflnode.fl.loaders.datasets import PREDICTION_INPUTS
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.readers.formats import is_table
 
+from .given_inputs import is_path
 from .memory_images import image_batch, raw_images
 from .raw_images import TransformedImages, open_image
 from .unlabelled import ARCHIVE_SUFFIXES, ARRAY_SUFFIX, read_unlabelled
@@ -73,7 +74,7 @@ def prepare(record: InputRecord | None, inputs: Any, consumer: Consumer, *, prep
     """
     inputs = list(inputs) if isinstance(inputs, Iterator) and consumer.reads_images else inputs
     given = inputs
-    if _is_path(inputs) and Path(inputs).suffix.lower() == ARRAY_SUFFIX:
+    if is_path(inputs) and Path(inputs).suffix.lower() == ARRAY_SUFFIX:
         is_exact = prepared or is_recorded(record) or (record is not None and not consumer.scales_bytes)
         given = read_samples_as_given(Path(inputs)) if is_exact or consumer.is_own else inputs
         inputs = given if is_exact else inputs
@@ -205,7 +206,7 @@ def _as_samples(record: InputRecord, inputs: Any, consumer: Consumer) -> Any:
 
     if are_images and not is_batch:
         wanted = first[0], first[1], first[2]
-        if all(map(_is_path, paths := _items(inputs))):
+        if all(map(is_path, paths := _items(inputs))):
             read = [read_unlabelled(Path(one), wanted, progress=consumer.progress) for one in paths]
             samples = arranged(np.concatenate([one.inputs for one in read]))
             return replace(read[0], inputs=samples) if consumer.is_command else samples
@@ -225,7 +226,7 @@ def _sources(inputs: Any, transform: ImageTransform, trained: tuple[int, ...], c
     if _is_array(inputs) or is_tensor(inputs):
         return images(_as_arrays(inputs))
     return [
-        Path(one) if _is_path(one) else one if isinstance(one, bytes) else images([one])[0]
+        Path(one) if is_path(one) else one if isinstance(one, bytes) else images([one])[0]
         for one in _as_arrays(_items(inputs))
     ]
 
@@ -245,7 +246,7 @@ def _is_raw_source(record: InputRecord | None, inputs: Any, consumer: Consumer) 
     items, pillow = _items(inputs), sys.modules.get("PIL.Image")
     if not items or not (consumer.reads_images or takes_arrays(record)):
         return False
-    if not _is_path(first := items[0]):
+    if not is_path(first := items[0]):
         return any(isinstance(one, bytes) or (pillow is not None and isinstance(one, pillow.Image)) for one in items)
     path = Path(first)
     if not os.path.exists(path):  # noqa: PTH110 - Path's raises for a long text
@@ -275,10 +276,6 @@ def _as_arrays(inputs: Any) -> Any:
 
 def _is_array(value: object) -> bool:
     return isinstance(value, np.ndarray) and value.dtype.kind in "biuf"
-
-
-def _is_path(value: object) -> bool:
-    return isinstance(value, str | os.PathLike)
 
 
 def _flag(consumer: Consumer) -> str:

@@ -157,7 +157,7 @@ def test_what_a_machine_does_not_want_would_change_nothing(moves: list[tuple[str
         assert is_wanted or (effects == () and machine.status() == before)
         has_skipped = machine.round != before.round
         assert has_skipped or not machine.wants(message), "once is enough, but after a skip it may be kept"
-        if machine.has_decided:
+        if machine.current_step is Step.DECIDED:
             return
 
 

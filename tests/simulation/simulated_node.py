@@ -36,6 +36,7 @@ from bflnode.consensus.tendermint.messages import (
     SendVote,
     SignProposal,
     SignVote,
+    Step,
     TimeoutElapsed,
     VoteReceived,
     WorkAvailable,
@@ -365,7 +366,7 @@ class SimulatedNode:
             self._is_running = False
 
     def _step(self, event: Input) -> None:
-        is_counted = not self.machine.has_decided
+        is_counted = self.machine.current_step is not Step.DECIDED
         machine = self.machine
         try:
             effects = machine.step(event)

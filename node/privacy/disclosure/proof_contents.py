@@ -27,6 +27,7 @@ from bflnode.consensus.lightclient.proof_file import (
     SelectedClaim,
     TransactionClaim,
     decode_proof,
+    read_record,
 )
 from bflnode.consensus.state import archive, tables, task_tables
 from bflnode.consensus.state.state_proof import EntryProof
@@ -90,33 +91,29 @@ def records_within(value: object) -> Iterator[Record]:
 
 def _embedded(record: Record) -> Record | None:
     if isinstance(record, TransactionClaim):
-        return _read(Transaction, record.transaction)
+        return read_record(Transaction, record.transaction)
     if isinstance(record, ArchivedClaim):
-        return _read((ModelClaim, ResultClaim, AnalysisClaim)[record.kind], record.claim)
+        return read_record((ModelClaim, ResultClaim, AnalysisClaim)[record.kind], record.claim)
     if isinstance(record, EntryProof):
         table = next((table for table in TABLES if record.key.startswith(table.prefix)), None)
-        return None if table is None else _read(table.record_type, record.value)
+        return None if table is None else read_record(table.record_type, record.value)
     return None
 
 
 def _claim(body: Body) -> Record:
     match body:
         case ArchivedBody():
-            return _read(ArchivedClaim, body.claim)
+            return read_record(ArchivedClaim, body.claim)
         case SelectedBody():
-            return _read(SelectedClaim, body.claim)
+            return read_record(SelectedClaim, body.claim)
         case AnalysisBody():
-            return _read(AnalysisClaim, body.claim)
+            return read_record(AnalysisClaim, body.claim)
         case ResultBody():
-            return _read(ResultClaim, body.claim)
+            return read_record(ResultClaim, body.claim)
         case _:
-            return _read(CLAIMS[body.kind], body.claim)
+            return read_record(CLAIMS[body.kind], body.claim)
 
 
 def _genesis(body: Body) -> Genesis | None:
     """None if the proof starts from a later block."""
     return Genesis.from_bytes(body.chain.genesis, max_bytes=MAX_GENESIS_BYTES) if body.chain.genesis else None
-
-
-def _read(kind: type[Record], data: bytes) -> Record:
-    return kind.from_bytes(data, max_bytes=len(data))

@@ -14,6 +14,7 @@ from bflnode.consensus.tendermint.messages import (
     Schedule,
     SendCertificate,
     SendVote,
+    Step,
     VoteReceived,
 )
 from tests.consensus.machines import (
@@ -75,7 +76,7 @@ def test_who_gets_certificates_bothers_nobody() -> None:
         effects = handed_out(machine, kind, block.id, (0, 2))
         assert not any(isinstance(effect, SendVote) for effect in effects)
         assert machine.step(CertificateDue(HEIGHT, kind)) == ()
-    assert machine.has_decided
+    assert machine.current_step is Step.DECIDED
 
 
 def test_who_completes_a_quorum_from_others_who_got_no_certificate_sends_them_its_vote() -> None:
@@ -104,7 +105,7 @@ def test_only_the_leader_hands_out_a_quorum() -> None:
     for kind in (PREVOTE, PRECOMMIT):
         effects = vote(machine, kind, 0, block.id, (0, 1, 2))
         assert not any(isinstance(effect, SendCertificate) for effect in effects)
-    assert machine.has_decided
+    assert machine.current_step is Step.DECIDED
 
 
 def test_an_observer_hands_out_nothing() -> None:

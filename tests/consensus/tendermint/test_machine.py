@@ -327,7 +327,7 @@ def test_a_quorum_of_precommits_decides_with_their_signatures() -> None:
         CommitSignature(number, vote_of(number, PRECOMMIT, 0, block.id).signature) for number in (1, 2, 3)
     )
     assert decision == Decide(block, BlockCommit(HEIGHT, 0, block.id, signatures))
-    assert machine.has_decided
+    assert machine.current_step is Step.DECIDED
 
 
 def test_precommits_of_an_earlier_round_decide() -> None:

@@ -255,7 +255,7 @@ def origin_table(record: Record, earlier: Path) -> str:
     pending = [earlier / step.name / RESULTS["faults"] for step in STEPS if state(record, step) != DONE]
     if files := list(filter(Path.exists, pending)):
         commits = pd.concat(pd.read_csv(path, usecols=["commit"], dtype=str) for path in files)["commit"].unique()
-        lines.append(["`faults`", "-", ", ".join(commits), "-"])
+        lines.append([", ".join(f"`faults/{path.parent.name}`" for path in files), "-", ", ".join(commits), "-"])
     return table(["benchmarks", "version", "commit", "machine"], lines)
 
 

@@ -276,10 +276,11 @@ def served_rivals(cases: Sequence[BaselineCase]) -> str:
         served = {method: case.mean(method, "served") for method in ("default", *RIVALS)}
         best = max((method for method in RIVALS if method != "local"), key=served.__getitem__)
         default, fedavg, rival, alone = (f"{served[method]:.1f}" for method in ("default", "fedavg", best, "local"))
-        leads = case.leads("served", "fedavg"), *(case.leads("served", method=one) for one in ("default", NO_REFIT))
+        leads = [case.leads("served", "fedavg")]
+        leads += [case.leads("served", method=one) for one in ("default", "untuned", NO_REFIT)]
         rows.append((case.title, default, fedavg, f"{rival} {RIVALS[best]}", alone, *map(estimate, leads)))
-    titles = "default", "FedAvg", "best rival", "alone", "lead over FedAvg", "lead", "lead without the refit"
-    return table(("served models, %", *titles), rows)
+    titles = "default", "FedAvg", "best rival", "alone", "lead over FedAvg", "lead"
+    return table(("served models, %", *titles, "lead at the preset rate", "lead without the refit"), rows)
 
 
 def global_rivals(cases: Sequence[BaselineCase]) -> str:

@@ -76,8 +76,10 @@ def _download_side_files(repository: str, checkpoint: Checkpoint) -> None:
 
 def _download_file(repository: str, revision: str, name: str) -> Path:
     require_packages("huggingface_hub")
-    from huggingface_hub import hf_hub_download
+    from huggingface_hub import constants, hf_hub_download
 
+    # Some mirrors ask for a timeout of decades, but the Hub's client cannot connect with one of more than 24 days.
+    constants.HF_HUB_ETAG_TIMEOUT = min(constants.HF_HUB_ETAG_TIMEOUT, 86_400)
     try:
         return Path(hf_hub_download(repository, name, revision=revision))
     except Exception as error:  # the errors of the Hub's transports have no common base class

@@ -1,7 +1,12 @@
 import json
+import os
 import shutil
+import subprocess
 import sys
+import threading
 from dataclasses import replace
+from hashlib import sha256
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
@@ -110,3 +115,35 @@ def test_a_failed_download_shortens_its_cause_between_words_and_names_a_command_
     *words, _ = str(failure.value).split("`")[-2].split()
     assert words == ["bflnode", "encoder", "fetch", "acme/model", "--from"]
     assert run(*words[1:], folder).exit_code == 0
+
+
+@pytest.mark.slow
+def test_a_mirror_with_a_timeout_of_decades_is_reached(folder, tmp_path):
+    class Mirror(BaseHTTPRequestHandler):
+        def do_HEAD(self):
+            file = folder / self.path.rpartition("/")[2]
+            content = file.read_bytes() if file.is_file() else b""
+            self.send_response(200 if content else 404)
+            self.send_header("X-Repo-Commit", "a" * 40)
+            self.send_header(*(("ETag", sha256(content).hexdigest()) if content else ("X-Error-Code", "EntryNotFound")))
+            self.send_header("Content-Length", str(len(content)))
+            self.end_headers()
+            return content
+
+        def do_GET(self):
+            self.wfile.write(self.do_HEAD())
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Mirror) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        environment = os.environ | {
+            "HF_ENDPOINT": f"http://127.0.0.1:{server.server_port}",
+            "HF_HOME": str(tmp_path / "hub"),
+            "HF_HUB_ETAG_TIMEOUT": "1500000000",
+            "HF_HUB_OFFLINE": "0",
+        }
+        command = [sys.executable, "-P", "-m", "bflnode.node.cli", "encoder", "fetch", "acme/model"]
+        result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+        server.shutdown()
+
+    assert result.returncode == 0, result.stderr
+    assert resolve_encoder("acme/model") == resolve_encoder(folder)

@@ -40,8 +40,9 @@ def test_a_published_model_sees_here_what_it_saw_normalised(published: dict[str,
 
 
 @pytest.mark.slow
-def test_a_model_from_the_hub_tells_photographs_apart_by_codes_of_a_good_length() -> None:
+def test_a_model_from_the_hub_tells_photographs_apart_by_codes_of_a_good_length(monkeypatch) -> None:
     hub = pytest.importorskip("huggingface_hub")
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_ETAG_TIMEOUT", 300)  # a mirror's setting may overflow epoll
     try:
         file = hub.hf_hub_download("timm/resnet18.a1_in1k", "model.safetensors")
     except (OSError, hub.errors.HfHubHTTPError, hub.errors.LocalEntryNotFoundError) as error:

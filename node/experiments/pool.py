@@ -126,6 +126,7 @@ class ProcessPool(_Closing):
         """End the processes; what they are doing is lost."""
         for process in set(multiprocessing.active_children()) - self._others:
             process.terminate()
+        self._executor._result_queue._writer.close()  # else a half-sent result blocks the executor for ever
         self._executor.shutdown(cancel_futures=True)
 
 

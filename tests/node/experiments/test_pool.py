@@ -3,6 +3,7 @@
 import os
 import signal
 import socket
+import subprocess
 import sys
 import threading
 import time
@@ -177,3 +178,25 @@ def test_closing_ends_although_a_large_job_waits_in_the_pipe(monkeypatch):
     closing.start()
     closing.join(60)
     assert not closing.is_alive()
+
+
+@pytest.mark.slow
+def test_closing_ends_although_a_worker_has_sent_only_part_of_a_result():
+    program = """
+import os, signal, time
+from multiprocessing.connection import Connection
+from bflnode.node.experiments import pool
+
+def send_half(connection, data):
+    os.write(connection.fileno(), data[:-1])
+    os.write(signalling, b"!")
+    signal.pause()
+
+waiting, signalling = os.pipe()
+pool._start_worker = lambda *_: setattr(Connection, "_send", send_half)
+workers = pool.ProcessPool(None, 2, "cpu")
+workers._executor.submit(int)
+os.read(waiting, 1)
+workers.close()
+"""
+    subprocess.run([sys.executable, "-P", "-c", program], check=True, timeout=120)

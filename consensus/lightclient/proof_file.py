@@ -223,6 +223,12 @@ CLAIMS: dict[ClaimKind, type[BalanceClaim] | type[ModelClaim] | type[Transaction
     ClaimKind.MODEL: ModelClaim,
     ClaimKind.TRANSACTION: TransactionClaim,
 }
+_BODY_CLAIMS: dict[type[Body], type[Claim]] = {
+    ResultBody: ResultClaim,
+    AnalysisBody: AnalysisClaim,
+    ArchivedBody: ArchivedClaim,
+    SelectedBody: SelectedClaim,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -352,15 +358,13 @@ def check_proof(body: Body, trust: Trust, clock: Clock) -> CheckedProof:
             if there is no such learning round or common model, WRONG_HASH if an analysis' files are not the chain's.
     """
     verified = verify_light_chain(body.chain, trust, clock)
-    if isinstance(body, ArchivedBody):
-        return CheckedProof(verified, _proven(verified.header, read_record(ArchivedClaim, body.claim)))
-    if isinstance(body, SelectedBody):
-        return CheckedProof(verified, _proven(verified.header, read_record(SelectedClaim, body.claim)))
-    if isinstance(body, AnalysisBody):
-        return CheckedProof(verified, _proven(verified.header, read_record(AnalysisClaim, body.claim)))
-    claim_type = ResultClaim if isinstance(body, ResultBody) else CLAIMS[body.kind]
-    claim = claim_type.from_bytes(body.claim, max_bytes=len(body.claim))
-    return CheckedProof(verified, _proven(verified.header, claim))
+    return CheckedProof(verified, _proven(verified.header, read_claim(body)))
+
+
+def read_claim(body: Body) -> Claim:
+    """Decode what a proof claims, without checking it."""
+    kind = CLAIMS[body.kind] if isinstance(body, ProofBody) else _BODY_CLAIMS[type(body)]
+    return kind.from_bytes(body.claim, max_bytes=len(body.claim))
 
 
 def _proven(header: Header, claim: Claim, archived: EntryProof | None = None) -> Proven:

@@ -126,7 +126,8 @@ class ProcessPool(_Closing):
         """End the processes; what they are doing is lost."""
         for process in set(multiprocessing.active_children()) - self._others:
             process.terminate()
-        self._executor._result_queue._writer.close()  # else a half-sent result blocks the executor for ever
+        # While this process can write to the pipe, the executor waits for ever for the rest of a half-sent result.
+        self._executor._result_queue._writer.close()  # type: ignore[attr-defined]
         self._executor.shutdown(cancel_futures=True)
 
 

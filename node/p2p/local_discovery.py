@@ -133,7 +133,7 @@ class _Listener(zeroconf.ServiceListener):
             return
         try:
             found = zc.get_service_info(type_, name, timeout=ANSWER_TIMEOUT_MS)
-        except zeroconf.Error as error:  # zeroconf is closing or overloaded; raising would end its browser thread
+        except (zeroconf.Error, AssertionError) as error:  # it is closing or overloaded; raising would end its thread
             _log.debug("no details of %s: %r", name, error)
             return
         if found is not None:

@@ -13,20 +13,15 @@ from bflnode.consensus.chain.task import Task
 from bflnode.consensus.chain.transaction import Transaction
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.lightclient.proof_file import (
-    CLAIMS,
-    AnalysisBody,
     AnalysisClaim,
-    ArchivedBody,
     ArchivedClaim,
     BalanceClaim,
     Body,
     ModelClaim,
-    ResultBody,
     ResultClaim,
-    SelectedBody,
-    SelectedClaim,
     TransactionClaim,
     decode_proof,
+    read_claim,
     read_record,
 )
 from bflnode.consensus.state import archive, tables, task_tables
@@ -45,7 +40,7 @@ TABLES: tuple[Table[Record], ...] = tuple(
 def proof_contents(data: bytes) -> Disclosure:
     """The information about sites in a valid proof file."""
     body = decode_proof(data)
-    claim = _claim(body)
+    claim = read_claim(body)
     records = list(records_within(claim))
     held = items_in(records)
     task = None if isinstance(claim, BalanceClaim) else next((one for one in records if isinstance(one, Task)), None)
@@ -98,20 +93,6 @@ def _embedded(record: Record) -> Record | None:
         table = next((table for table in TABLES if record.key.startswith(table.prefix)), None)
         return None if table is None else read_record(table.record_type, record.value)
     return None
-
-
-def _claim(body: Body) -> Record:
-    match body:
-        case ArchivedBody():
-            return read_record(ArchivedClaim, body.claim)
-        case SelectedBody():
-            return read_record(SelectedClaim, body.claim)
-        case AnalysisBody():
-            return read_record(AnalysisClaim, body.claim)
-        case ResultBody():
-            return read_record(ResultClaim, body.claim)
-        case _:
-            return read_record(CLAIMS[body.kind], body.claim)
 
 
 def _genesis(body: Body) -> Genesis | None:

@@ -118,6 +118,8 @@ class RoundLog:
                 absence = "" if is_client else self._explain_absence(state, task)
                 outcome = self._outcome(task, settled, absence)
                 ROUND_LOGGER.info("%s round %d: %s", name, number, printable(outcome))
+                if _was_passed_over(settled, self._account):
+                    ROUND_LOGGER.info("  this node was passed over as aggregator: its result was late or rejected")
                 if task.repeats:
                     self._announce(task)
                 if self._is_in_series(task):
@@ -214,6 +216,11 @@ class RoundLog:
             elif not pay and own is not None and (reason := _unpaid_reason(task, own)):
                 parts[-1] += f" ({reason})"
         return ", ".join(filter(None, parts))
+
+
+def _was_passed_over(settled: SettledRound, account: AccountId) -> bool:
+    order, result = [candidate.account for candidate in settled.candidates], settled.aggregation
+    return result is not None and result.aggregator in order and account in order[: order.index(result.aggregator)]
 
 
 def _unpaid_reason(task: Task, client: SettledClient) -> str:

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.journal import Journal
 from bflnode.node.runtime.health import round_log
@@ -112,3 +112,19 @@ def test_a_node_that_did_not_train_reads_why(tmp_path, caplog):
         ("2", "registered after the round began"),
         ("4", "left"),
     ]
+
+
+def test_only_an_aggregator_that_was_passed_over_reads_so(tmp_path, caplog):
+    caplog.set_level("INFO", ROUND_LOGGER.name)
+    harness = ordered(rounds=2)
+    logs = {key.account: RoundLog(key.account, Journal(tmp_path), dict, 0) for key in harness.keys}
+    harness.play_to(Phase.AGGREGATE)
+    first = harness.round.aggregator
+    harness.wait(harness.task.terms.head_start_ms)
+    harness.step(actor for actor, key in enumerate(harness.keys) if key.account != first)
+    harness.play_round()
+
+    for account, log in logs.items():
+        caplog.clear()
+        log.follow(harness.tree)
+        assert ("passed over as aggregator" in caplog.text) == (account == first)

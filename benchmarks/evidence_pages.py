@@ -41,10 +41,6 @@ PAGES = [
     )
 ]
 
-EARLIER = "earlier"
-"""The folder beside the stored evidence with runs that are older than their steps. A step's folder in it stands in for
-the step, and a group's folder is deleted once all of its steps are stored."""
-
 RESULTS = {
     "scorecard": "scorecard.csv",
     "groups": "groups/runs/evidence/*.json",
@@ -99,9 +95,6 @@ def store(output: Path, target: Path, *, replaces: bool = False) -> list[str]:
         shutil.copyfile(path, copy)
     target.mkdir(parents=True, exist_ok=True)
     (target / RECORD).write_text(json.dumps(record, indent=1, sort_keys=True) + "\n")
-    for group in list(target.with_name(EARLIER).glob("*")):
-        if all(state(record, step) == DONE for step in selected_steps([group.name])):
-            shutil.rmtree(group)
     return names
 
 
@@ -236,10 +229,10 @@ def versions(stored: Path) -> str:
             ((version, commit),) = commits
             machines = " or ".join(dict.fromkeys(machine for *_, machine in origins))
             return textwrap.fill(f"The command measured version {version} at commit {commit}, on {machines}.", 100)
-    return f"{VERSIONS_LEGEND}\n\n{origin_table(record, stored.with_name(EARLIER))}"
+    return f"{VERSIONS_LEGEND}\n\n{origin_table(record)}"
 
 
-def origin_table(record: Record, earlier: Path) -> str:
+def origin_table(record: Record) -> str:
     """A row per origin. A group of steps stands in the row of most of its steps, and its other steps by their names."""
     groups: dict[str, dict[tuple[str, ...], list[str]]] = {}
     for step in STEPS:
@@ -252,10 +245,6 @@ def origin_table(record: Record, earlier: Path) -> str:
         for other, names in others:
             rows.setdefault(other, []).extend(f"`{name}`" for name in names)
     lines = [[", ".join(names), *key] for key, names in sorted(rows.items())]
-    pending = [earlier / step.name / RESULTS["faults"] for step in STEPS if state(record, step) != DONE]
-    if files := list(filter(Path.exists, pending)):
-        commits = pd.concat(pd.read_csv(path, usecols=["commit"], dtype=str) for path in files)["commit"].unique()
-        lines.append([", ".join(f"`faults/{path.parent.name}`" for path in files), "-", ", ".join(commits), "-"])
     return table(["benchmarks", "version", "commit", "machine"], lines)
 
 
@@ -267,11 +256,10 @@ def content(stored: Path, name: str, *arguments: str) -> str | None:
         return versions(stored)
     if name not in BLOCKS or arguments:
         raise click.ClickException(f"a page has the unknown block {name}: use {', '.join([*BLOCKS, *DATED, VERSIONS])}")
-    record, block = read_record(stored), BLOCKS[name]
-    folders = [
-        (stored if state(record, step) == DONE else stored.with_name(EARLIER)) / step.name for step in block.steps
-    ]
-    return block.text(folders) if all(map(Path.exists, folders)) else None
+    block = BLOCKS[name]
+    if missing_steps(read_record(stored), block):
+        return None
+    return block.text([stored / step.name for step in block.steps])
 
 
 def write(stored: Path) -> None:
@@ -285,7 +273,7 @@ def write(stored: Path) -> None:
     for name, block in BLOCKS.items():
         if not (missing := missing_steps(record, block)):
             block.draw([stored / step.name for step in block.steps])
-        elif content(stored, name) is None:
+        else:
             waiting.setdefault(", ".join(missing), []).append(name)
     for missing, names in waiting.items():
         click.echo(f"Not written: {', '.join(names)}\n  missing steps: {missing}")

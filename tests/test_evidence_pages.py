@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from benchmarks import evidence_pages, evidence_tables, network, nvflare_deployment, privacy, privacy_audit
 from benchmarks.evidence import STEPS
-from benchmarks.evidence_pages import BLOCKS, DATED, EARLIER, PAGES, VERSIONS, content
+from benchmarks.evidence_pages import BLOCKS, DATED, PAGES, VERSIONS, content
 from benchmarks.evidence_runner import DONE, RECORD, read_record, state
 from benchmarks.result_tables import BLOCK, EVIDENCE, written
 
@@ -118,22 +118,6 @@ def test_the_versions_are_one_sentence_only_if_all_steps_have_measured_one_commi
         steps | {"pay": [attempt | {"replacement": {"version": "1.2", "commit": "def"}}]}
     )
     assert "| benchmarks |" in versions(steps | {"pay": []})
-
-
-def test_earlier_runs_stand_in_for_their_steps_until_the_whole_group_is_stored(tmp_path, monkeypatch):
-    output, stored, earlier = (tmp_path / name for name in ("output", "stored", EARLIER))
-    monkeypatch.setattr(evidence_pages, "git", lambda *_: 'project.version = "1.2"')
-    for name in (*AUDITS, "privacy/attack"):
-        write_json(earlier / name / "result.json", privacy_audit.Audit(1e-5, 0.5, {"models": 0.1}))
-
-    finish(output, AUDITS[0], "X", 0.25)
-    evidence_pages.store(output, stored)
-    assert [line[-6:-2] for line in content(stored, "audit").splitlines()[2:]] == ["0.25", "0.10"]
-
-    for name in (AUDITS[1], "privacy/attack"):
-        finish(output, name, "X", 0.3)
-    evidence_pages.store(output, stored)
-    assert list(earlier.iterdir()) == []
 
 
 def test_a_simulator_is_compared_with_fedavg_in_the_same_turn(tmp_path):

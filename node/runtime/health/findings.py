@@ -257,8 +257,7 @@ def _no_peers(facts: HealthSnapshot) -> Finding | None:
         return Finding(Cause.NO_PEERS, "the testnet's owner", "the testnet has disconnected", remedy)
     remedy = "unless it has just started, check p2p.persistent_peers or give `bflnode start` a --peer"
     if left := [voter for voter in facts.others if voter.has_left]:
-        moved = "If a member has moved, run the `start --peer` command that it was shown"
-        remedy = f"{_names(left)} disconnected: check this machine's network. {moved}"
+        remedy = f"{_names(left)} disconnected. If a member has moved, run the `start --peer` command that it was shown"
     return Finding(Cause.NO_PEERS, "this node", "no peer is connected", remedy)
 
 

@@ -94,6 +94,15 @@ def has_used_gpu() -> bool:
     return torch is not None and bool(torch.cuda.is_initialized())
 
 
+def start_autograd() -> None:
+    """Compute a gradient if torch is imported; raises `RuntimeError` in a fork whose parent has autograd's threads.
+
+    A process's first gradient starts those on a machine with a GPU or after `torch.export`, even for CPU tensors.
+    """
+    if torch := sys.modules.get("torch"):
+        torch.zeros((), requires_grad=True).backward()
+
+
 def is_out_of_memory(error: Exception) -> bool:
     """Whether the machine's memory or its GPU's ran out: torch raises a RuntimeError then, which only says so.
 

@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from bflnode.fl.support.devices import visible_gpus
+from bflnode.fl.torch_setup import start_autograd
 from tests import fork_server
 from tests.forked_recipes import fork_recipes
 from tests.installation import Installation, build_wheel, install_wheel
@@ -74,6 +76,8 @@ def _begin_elsewhere(config: pytest.Config, number: int, processes: int) -> None
 
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Stop when a test imported `consensus` for `bflnode.consensus`: its classes would be second copies."""
+    if not visible_gpus():  # before a test exports a model, so that forks of this process can always train
+        start_autograd()
     gc.freeze()  # what is imported stays
     gc.set_threshold(*gc.get_threshold()[:2], FULL_COLLECTION_INTERVAL)
     gc.enable()

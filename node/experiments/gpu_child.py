@@ -1,4 +1,4 @@
-"""Encodes an experiment's data in a child process, because a process that has used CUDA cannot fork workers."""
+"""Runs work such as encoding in a child process, because a process that has used CUDA cannot fork workers."""
 
 import multiprocessing
 import signal

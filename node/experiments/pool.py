@@ -27,6 +27,7 @@ from bflnode.fl.simulation.rule_pickling import send_cached_functions_by_value
 from bflnode.fl.support.devices import VISIBLE_VARIABLE, make_gpu_checks_fork_safe, visible_gpus
 
 from .file import ExperimentError
+from .gpu_child import in_child
 
 if TYPE_CHECKING:
     from multiprocessing.sharedctypes import Synchronized
@@ -56,24 +57,13 @@ class Pool(Protocol):
         """End the workers, also those that are busy."""
 
     def __enter__(self) -> Self:
-        """The pool."""
-
-    def __exit__(self, *_: object) -> None:
-        """Close it."""
-
-
-class _Closing:
-    def close(self) -> None:
-        """End the workers."""
-
-    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
 
-class InProcessPool(_Closing):
+class InProcessPool(Pool):
     """Runs the clients' jobs sequentially in the calling process, with one torch thread."""
 
     def __init__(self, population: "SimulatedClients") -> None:
@@ -87,7 +77,7 @@ class InProcessPool(_Closing):
         return chain.from_iterable(map(self._player.play_all, in_groups(jobs)))
 
 
-class ProcessPool(_Closing):
+class ProcessPool(Pool):
     """Processes forked from this one: torch and the data are there once, in memory that all of them share.
 
     The processes take the machine's GPUs in turn.
@@ -131,7 +121,7 @@ class ProcessPool(_Closing):
         self._executor.shutdown(cancel_futures=True)
 
 
-class RayPool(_Closing):
+class RayPool(Pool):
     """Actors on a Ray cluster; the data goes to each machine once."""
 
     def __init__(self, population: "SimulatedClients", workers: int, address: str, device: str = "auto") -> None:
@@ -217,9 +207,12 @@ def make_pool(population: "SimulatedClients", workers: int, ray_address: str | N
         _log.warning("continuing with --jobs 1: this process has used the GPU, so processes forked from it cannot")
     elif workers > 1:
         try:
+            in_child(lambda _: torch_setup.start_autograd(), print)
             return ProcessPool(population, workers, device)
         except (OSError, NotImplementedError) as error:
             _log.warning("continuing with --jobs 1: worker processes need a writable /dev/shm and pipes (%s)", error)
+        except RuntimeError as error:
+            _log.warning("continuing with --jobs 1: processes forked from this one cannot train (%s)", error)
     return InProcessPool(population)
 
 

@@ -21,11 +21,12 @@ from tests.node.experiments.test_recipe_run import CACHING, interrupt, make, run
 SMALL = {"data": {"samples": 240}, "clients": 3, "training": {"epochs": 4, "learning_rate": 0.03}}
 METHODS = sorted(methods().keys() - {"private"})
 
-RESUME_IN_WORKERS = """
-import pathlib, sys
+RUN_AS_WITH_A_GPU = """
+import pathlib, sys, torch
 from bflnode.node.experiments.run import Workers, run_experiment
 from bflnode.node.experiments.store import open_folder
 
+torch.export.export(torch.nn.ReLU(), (torch.zeros(1),))  # from now on, autograd counts devices beside the CPU
 run_experiment(open_folder(pathlib.Path(sys.argv[1])), Workers(2), lambda _: None)
 """
 
@@ -119,11 +120,23 @@ def test_dropout_depends_neither_on_workers_nor_on_interruptions_and_a_faulty_cl
     with pytest.raises(KeyboardInterrupt):
         run_experiment(stopped, Workers(), interrupt)
 
-    # A new process: if an earlier test has started autograd's device threads, forks of this one cannot train.
-    subprocess.run([sys.executable, "-P", "-c", RESUME_IN_WORKERS, stopped.path], check=True)
-    resumed = open_folder(stopped.path)
+    resumed = run(open_folder(stopped.path), jobs=2)
     assert describe(resumed)["runs"][0]["head"] == describe(run(whole))["runs"][0]["head"]
     assert sum(row["gross"] == "0" for row in read_table(whole, "payouts.csv", dict)) == 2
+
+
+@pytest.mark.slow
+def test_jobs_work_where_the_trial_of_an_own_loss_starts_autograds_device_threads(tmp_path):
+    loss = "def loss(outputs, targets):\n    return nn.functional.cross_entropy(outputs, targets)"
+    module_recipe(tmp_path / "recipe", CLASSIFIER + loss)
+    alone, parallel = (make(tmp_path, name, rounds=1, **SMALL) for name in "ab")
+
+    command = [sys.executable, "-P", "-c", RUN_AS_WITH_A_GPU, parallel.path]
+    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert ended.returncode == 0, ended.stderr
+    assert "continuing with --jobs 1: processes forked from this one cannot train" in ended.stderr
+    assert describe(open_folder(parallel.path))["runs"][0]["head"] == describe(run(alone))["runs"][0]["head"]
 
 
 @pytest.mark.slow

@@ -55,6 +55,7 @@ class Pool(Protocol):
 
     def close(self) -> None:
         """End the workers, also those that are busy."""
+        return
 
     def __enter__(self) -> Self:
         return self

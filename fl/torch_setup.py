@@ -95,10 +95,7 @@ def has_used_gpu() -> bool:
 
 
 def start_autograd() -> None:
-    """Compute a gradient if torch is imported; raises `RuntimeError` in a fork whose parent has autograd's threads.
-
-    A process's first gradient starts those on a machine with a GPU or after `torch.export`, even for CPU tensors.
-    """
+    """Compute a gradient. A fork raises `RuntimeError` if its parent did so beside a GPU, even on the CPU."""
     if torch := sys.modules.get("torch"):
         torch.zeros((), requires_grad=True).backward()
 

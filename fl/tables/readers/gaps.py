@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 from bflnode.fl.tables.values.table import Ambiguity, Column, Kind, Remarks
 
 CODES = frozenset(
-    {-1.0, *(float(sign + digit * count) for sign in ("", "-") for digit in "789" for count in range(1, 7))}
+    {-1.0, *(float(sign + digit * count) for sign in ("", "-") for digit in "789" for count in range(1, 13))}
 )
 """What people type where a number is missing."""
 
@@ -53,9 +53,9 @@ def ask_about_gaps(
         codes: as `codes_among` has them.
     """
     parts = [about_strays] * bool(strays)
-    parts += [f"{code:g} occurs {count} times, far from all other values" for code, count in codes]
+    parts += [f"{code:.0f} occurs {count} times, far from all other values" for code, count in codes]
     if parts:
-        line = missing_line(name, [*strays, *(f"{code:g}" for code, _ in codes)])
+        line = missing_line(name, [*strays, *(f"{code:.0f}" for code, _ in codes)])
         question = f"{name}: {'; '.join(parts)}. Is that {CODE_QUESTION}"
         remarks.doubts.append(Ambiguity(name, question, f"{line}  # remove any real values from this list"))
 

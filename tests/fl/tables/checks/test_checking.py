@@ -135,14 +135,15 @@ def test_a_mapping_to_an_unlisted_level_is_quoted(tmp_path: Path) -> None:
     assert 'write value.sex.homme = "…"' in finding.text
 
 
-def test_a_code_for_missing_comes_with_the_line_that_settles_it(tmp_path: Path) -> None:
-    table, file = site(age=[999] * 20 + AGE[20:].tolist()), tmp_path / "site.csv"
+@pytest.mark.parametrize("code", [999, 9_999_999, -99_999_999, 999_999_999_999])
+def test_a_code_for_missing_comes_with_the_line_that_settles_it(code: int, tmp_path: Path) -> None:
+    table, file = site(age=[code] * 20 + AGE[20:].tolist()), tmp_path / "site.csv"
     cells = [column.texts if column.texts is not None else column.numbers for column in table.columns]
     rows = [[column.name for column in table.columns], *zip(*map(list, cells), strict=True)]
     file.write_text("".join(f"{','.join(map(str, row))}\n" for row in rows))
 
     (finding,) = checked(read_table(file), SCHEMA).findings
-    assert finding.text == "has '999' in 20 rows, far from all other values. Is that a missing value code?"
+    assert finding.text == f"has '{code}' in 20 rows, far from all other values. Is that a missing value code?"
     assert finding.is_serious
 
     answers = add_to_mapping(tmp_path / "site.toml", finding.answers)

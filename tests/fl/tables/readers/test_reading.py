@@ -133,6 +133,13 @@ OPEN = {
         Reading(missing={"x": ("999",)}),
         [34, 56, None, 71, None],
     ),
+    "a long code": (
+        ["34", "99999999", "71", "99999999"],
+        [34, 99999999, 71, 99999999],
+        "x: 99999999 occurs 2 times, far from all other values. Is that a missing value code?",
+        Reading(missing={"x": ("99999999",)}),
+        [34, None, 71, None],
+    ),
     "a negative code": (
         ["34", "-9", "-9", "71"],
         [34, -9, -9, 71],

@@ -34,7 +34,7 @@ async def accept_stake_offers(
             try:
                 await send(Bond(offer.amount) if offer.amount else AcceptVote())
             except (Rejection, SignerError) as error:
-                if str(error) != last_fault:
+                if str(error) != last_fault and STAKE_OFFERS.get(chain.tree, account) is not None:
                     _log.warning("this node cannot accept its offered stake or vote yet: %s", error)
                 last_fault = str(error)
             await trio.sleep(RETRY_S)

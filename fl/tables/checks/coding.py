@@ -120,7 +120,8 @@ class CodingCheck:
         named = listed(column.levels)
         if meant := guessing.values(strange, column.levels):
             text = f"has {counts_text(strange)}, but the schema has {named}. Do they mean the same?"
-            is_serious = is_training and (lacks_level or not has_other or self._recurs(own, strange))
+            may_refuse = is_training or (len(unlisted) > 1 and not known)  # a recoding of the whole column
+            is_serious = may_refuse and (lacks_level or not has_other or self._recurs(own, strange))
             yield Finding(name, text, _lines(name, meant), is_serious, guessing.are_safe_values(meant))
             return
         if has_other:

@@ -38,7 +38,9 @@ CELLS = {
 """Each column's cells. Their shares in a batch change the types, codes and codings that an import would guess."""
 
 NAMES = [column.name for column in CELLS]
-ROWS = st.lists(st.tuples(*map(st.sampled_from, CELLS.values()), st.integers(1, 6)), min_size=2, max_size=6).map(
+# A batch with only "ja" and "none" is a recoding, which is refused.
+DRAWN_CELLS = [st.sampled_from([cell for cell in cells if cell != "none"]) for cells in CELLS.values()]
+ROWS = st.lists(st.tuples(*DRAWN_CELLS, st.integers(1, 6)), min_size=2, max_size=6).map(
     lambda rows: [row[:-1] for row in rows for _ in range(row[-1])]
 )
 
@@ -129,6 +131,20 @@ def test_a_table_with_shifted_codes_or_numbers_for_dates_is_still_refused(tmp_pa
     ):
         with pytest.raises(MisfitError, match=fault):
             load_rows(text_file(cells, tmp_path, names=["seen"]), schema_of(2, (column,)))
+
+
+@pytest.mark.parametrize("levels", [("no", "yes"), ("no", "yes", "other")])
+def test_a_column_with_only_other_words_for_its_levels_is_refused_until_they_are_mapped(levels, tmp_path):
+    schema = schema_of(2, (CategoryColumn(name="smoker", levels=levels),))
+
+    def inputs(*cells):
+        return load_rows(text_file([("A", one) for one in cells], tmp_path, names=["id", "smoker"]), schema).inputs
+
+    with pytest.raises(MisfitError, match="does not match"):
+        inputs("Y", "N", "N")
+
+    (tmp_path / "new.toml").write_text('value.smoker.Y = "yes"\nvalue.smoker.N = "no"')
+    assert inputs("Y", "N", "N").tolist() == inputs("yes", "no", "no").tolist()
 
 
 @pytest.mark.parametrize(

@@ -103,7 +103,7 @@ def test_the_table_leaves_out_tuning_runs_and_names_a_rate_at_the_edge(tmp_path)
     headline, *tables = evidence_tables.rivals([tmp_path]).split("\n\n")
     assert "FedAvg's by +20.0 to +20.0 points, and from the best\nalternative's by -2.0 to -2.0 points" in headline
     assert [table.splitlines()[2] for table in tables] == [
-        "| a | 70.0 | 50.0 | 50.0 PAA | 72.0 | +20.0 ± 10.0 | -2.0 ± 1.0 | -3.0 ± 2.0 |",
+        "| a | 70.0 | 50.0 | 50.0 PAA | 72.0 | +20.0 ± 10.0 | -2.0 ± 1.0 | -22.0 ± 11.0 | -3.0 ± 2.0 |",
         "| a | 40.0 | 20.0 | +20.0 ± 0.0 | +20.0 ± 0.0 |",
         "| a | 200 | 200 | 200 | 200 | 200 | 200 |",
     ]

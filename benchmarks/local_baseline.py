@@ -17,7 +17,7 @@ from sklearn.linear_model import LogisticRegression
 
 from benchmarks.result_tables import spread, table
 from benchmarks.scorecard.references import plain_loop
-from bflnode.consensus.chain.terms import BFLN_TERMS, SECOND_TRAINING_VERSION, THIRD_TRAINING_VERSION
+from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.fl.data.samples import Shard, as_float, save_shard
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.simulation.population import PopulationOptions, default_architecture, load_data, make_population
@@ -27,15 +27,15 @@ from bflnode.node.workers.jobs import TrainJob
 from bflnode.node.workers.learners import learner_for
 
 ROUNDS, SITES, SEEDS = 10, 8, (1, 2, 3)
-METHODS = ("the node's baseline", "that of edition 8", "a plain loop", "logistic regression")
+METHODS = ("the node's baseline", "a plain loop", "logistic regression")
 
 
-def baseline_accuracy(network: Architecture, site: Shard, folder: Path, version: int) -> float:
-    """The accuracy of a node's baseline in a default task of this training version."""
-    model, data = folder / f"model{version}.safetensors", folder / "site.npz"
+def baseline_accuracy(network: Architecture, site: Shard, folder: Path) -> float:
+    """The accuracy of a node's baseline in a default task."""
+    model, data = folder / "model.safetensors", folder / "site.npz"
     model.write_bytes(network.initial_weights(1))
     save_shard(data, site)
-    terms = replace(BFLN_TERMS, training_version=version, min_steps=MIN_STEPS)
+    terms = replace(BFLN_TERMS, min_steps=MIN_STEPS)
     for number in range(ROUNDS):
         job = TrainJob(network.id, str(model), str(data), str(model), seed=number)
         job = baseline_job(job, terms, is_first=number == 0)
@@ -45,12 +45,11 @@ def baseline_accuracy(network: Architecture, site: Shard, folder: Path, version:
 
 def accuracies(network: Architecture, site: Shard, folder: Path) -> tuple[float, ...]:
     """A site's accuracy with each of `METHODS`."""
-    versions = THIRD_TRAINING_VERSION, SECOND_TRAINING_VERSION
     train, test = (as_float(part.inputs) for part in (site.train, site.test))
     plain = plain_loop(train, site.train.labels, network.id, test).argmax(axis=1) == site.test.labels
     linear = LogisticRegression(C=10, max_iter=1000).fit(train.reshape(len(train), -1), site.train.labels)
     return (
-        *(baseline_accuracy(network, site, folder, version) for version in versions),
+        baseline_accuracy(network, site, folder),
         plain.mean(),
         linear.score(test.reshape(len(test), -1), site.test.labels),
     )

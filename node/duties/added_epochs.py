@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import trio
 
-from bflnode.consensus.chain.terms import FOURTH_TRAINING_VERSION, training_version
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.train.settings import epochs_for_steps
 from bflnode.node.privacy.context import TaskView
@@ -40,7 +39,7 @@ class TimedTraining:
 
     async def run(self, job: TrainJob, task: TaskView) -> TrainResult:
         """Train with the minimum of steps if that is fast enough, and otherwise with the task's epochs."""
-        if site_epochs(job, task) == job.epochs or training_version(task.terms) < FOURTH_TRAINING_VERSION:
+        if site_epochs(job, task) == job.epochs:
             return await self._workers.run(with_loop_epochs(job, task))
         if task.id not in self._slow_tasks:
             limit_s = DEADLINE_SHARE * task.specification.deadlines.commit_ms / 1000

@@ -1,6 +1,6 @@
-"""Recognises a stored experiment that began under other defaults, and words the way to repeat it.
+"""Recognises a stored experiment that began under other defaults or another trainer, and words the way to repeat it.
 
-Its runs are still reported, but never continued or reused: one comparison must not mix two sets of defaults.
+Its runs are still reported, but never continued or reused: one comparison must not mix two ways to train.
 """
 
 import shlex
@@ -11,18 +11,23 @@ from pathlib import Path
 from bflnode.fl.dp.accounting import FIXED_DELTA_EDITION
 from bflnode.node.config.toml_file import parse_table
 
-from .file import EQUAL_STEPS_EDITION, Experiment, MethodEntry
+from .file import EQUAL_STEPS_EDITION, MethodEntry
 from .growth import StoredFolder
+
+FORMAT = 3
+"""The `format` of a new folder. Raise it in a release that changes the results of training, even in their last bits."""
 
 FIXED_DELTA_FORMAT = 2
 """The `format` of a folder of edition 12 in which the method `private` defaults to delta 1e-5, and not to n^-1.1."""
 
 
-def outdated_reason(experiment: Experiment) -> str:
+def outdated_reason(folder: StoredFolder) -> str:
     """The reason for which a stored experiment cannot continue; empty if it can."""
-    if experiment.edition >= EQUAL_STEPS_EDITION:
-        return ""
-    return f"it has the rules and defaults of edition {experiment.edition}, which this version no longer runs"
+    if (edition := folder.experiment.edition) < EQUAL_STEPS_EDITION:
+        return f"it has the rules and defaults of edition {edition}, which this version no longer runs"
+    if folder.metadata()["format"] < FORMAT:
+        return "an earlier version of bflnode began it, whose trainer gives other results"
+    return ""
 
 
 def has_larger_delta(folder: StoredFolder, entry: MethodEntry) -> bool:

@@ -4,6 +4,7 @@ A change that fails here breaks what people have. Where a rule was wrong, it is 
 `test_outdated_tasks` has the tasks that no node continues.
 """
 
+import re
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,6 @@ from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.state.tables import SETTLED, settled_key
 from bflnode.node.chain.stored import open_store
 from bflnode.node.config.home import Home
-from bflnode.node.experiments.store import open_folder
 from tests.compat.archives import FROZEN, awake, recorded, unpack, without_baselines
 from tests.compat.played import ACTORS, Played
 from tests.compat.test_frozen_studies import assert_same_values
@@ -168,16 +168,11 @@ def test_a_task_with_the_defaults_of_edition_12_goes_on(short_path: Path) -> Non
 
 @of_kinds("experiment", "sampled")
 @pytest.mark.slow
-def test_an_unfinished_experiment_is_reported_and_goes_on_only_under_its_own_rules(frozen: Path) -> None:
+def test_an_unfinished_experiment_is_reported_and_not_continued(frozen: Path) -> None:
     results = frozen / "results"
     before = read("experiment", "report", results, "--no-plots")
 
     resumed = run("experiment", "resume", results)
 
-    after = read("experiment", "report", results, "--no-plots")
-    if open_folder(results).experiment.edition == LATEST_EDITION:
-        assert (resumed.exit_code, read("experiment", "list", results)["state"]) == (0, "done")
-        assert before != after
-    else:
-        assert "cannot be completed, because it has the rules and defaults of edition" in complaint(resumed, 1)
-        assert before == after
+    assert re.search(r"cannot be completed, because .* run `bflnode experiment run ", complaint(resumed, 1))
+    assert read("experiment", "report", results, "--no-plots") == before

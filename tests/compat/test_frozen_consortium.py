@@ -1,11 +1,8 @@
 """A network of version 0.4.0 opens whole, verifies, and continues across an upgrade (see `consortium`)."""
 
-import json
-import subprocess
 from pathlib import Path
 from typing import Any
 
-import httpx
 import pytest
 
 from bflnode.client import connect
@@ -15,8 +12,6 @@ from bflnode.node.chain.stored import open_store
 from bflnode.node.config.home import Home
 from tests.e2e.network import eventually
 from tests.node.command_line import read, run
-from tests.node.nodes import bearer
-from tests.ready_python import ready_python
 
 from .answers import answer_changes, describe_outputs
 from .archives import awake, recorded, start_without_upgrade, unpack, upgrade, wait_until_cancelled
@@ -89,16 +84,6 @@ def assert_reexecuted(verified: Any, tasks: int) -> None:
     assert sum(task["settled"] > 0 for task in verified["reexecution"]) == tasks
 
 
-def run_program(folder: Path) -> Any:
-    """The findings of the program of 0.4.0, whose hazard ratios must be the recorded ones."""
-    command = [ready_python(), Path(__file__).with_name("released_program_5.py"), folder]
-    finished = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert finished.returncode == 0, finished.stderr
-    found, terms = json.loads(finished.stdout), recorded(folder, "rpc")["plan"]["analyses"][1]["coefficients"]
-    assert found["ratios"] == pytest.approx({term["term"]: term["ratio"] for term in terms})
-    return found
-
-
 def test_all_rounds_are_reexecuted_also_those_of_archived_tasks(consortium: Path) -> None:
     verified = read("chain", "verify", "--reexecute", "--home", consortium / "north")
 
@@ -168,19 +153,8 @@ def test_the_withdrawn_patient_stays_out_of_a_new_import(tmp_path: Path) -> None
     assert rows["later"] == rows["trial"] == TRIAL_ROWS - 1
 
 
-def test_a_program_of_version_0_4_runs_unchanged_on_the_stopped_homes(tmp_path: Path) -> None:
-    folder = restore(tmp_path)
-    expected = json.loads((folder / "program.json").read_text())
-
-    found = run_program(folder)
-
-    for file, columns in expected.pop("files").items():
-        assert found["files"][file][: len(columns)] == columns, file
-    assert_same_values(expected, found)
-
-
 @pytest.mark.slow
-def test_the_network_upgrades_and_that_program_publishes_more(short_path: Path) -> None:
+def test_the_network_upgrades_and_its_follower_catches_up(short_path: Path) -> None:
     folder = restore(short_path)
     network = awake(folder)
 
@@ -191,18 +165,12 @@ def test_the_network_upgrades_and_that_program_publishes_more(short_path: Path) 
         trust_head(folder / "west", folder / "north")
         network.up("west")
         wait_until_cancelled(folder, SITES, UNFINISHED)
-        found = run_program(folder)
-        address = read("page", "--home", folder / "west")["address"]
-        for file in (min(folder.glob(f"paper/*.{suffix}")) for suffix in ("csv", "svg")):
-            url, headers = f"{address}tasks/plan/files/{file.name}", bearer(network.testnet.home("west"))
-            assert httpx.get(url, headers=headers, trust_env=False, timeout=60).status_code == 200
     finally:
         network.down()
 
-    assert found["published"] == pytest.approx(found["ratios"], rel=1e-5)
     assert read("chain", "upgrade", "status", "--home", folder / "west")["edition"] == LATEST_EDITION
     verified = read("chain", "verify", "--reexecute", "--home", folder / "south")
-    assert_reexecuted(verified, len(ARCHIVED + DONE + UNFINISHED) + 2)
+    assert_reexecuted(verified, len(ARCHIVED + DONE + UNFINISHED))
 
 
 def test_only_the_predictions_of_released_trees_are_marked(consortium: Path) -> None:

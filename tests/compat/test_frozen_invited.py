@@ -1,11 +1,8 @@
 """Invited networks and notebooks' files of 0.5.0 to 0.9.0 open whole, verify and continue (see `invited`)."""
 
 import json
-import subprocess
-import sys
 import time
 from dataclasses import replace
-from pathlib import Path
 
 import numpy as np
 import pytest
@@ -21,7 +18,6 @@ from tests.node.command_line import read
 from tests.node.membership.invitations.test_joining import approve, codes, command, join, until_decided
 from tests.node.networks import eventually
 from tests.node.nodes import running
-from tests.ready_python import RECIPE_IMPORTS, ready_python
 
 from .answers import answer_changes, describe_outputs
 from .archives import awake, recorded, unpack, without_baselines
@@ -135,22 +131,3 @@ def test_a_notebooks_stored_results_are_the_same(archive, task, tmp_path):
     results = connect(tmp_path / "net" / "node0").training(task).wait()
 
     assert_same_values(before | own, {name: getattr(results, name)().records for name in before})
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("offline_hub")
-@pytest.mark.parametrize("number", FORMATS)
-def test_a_notebook_program_runs_unchanged(number, short_path, tmp_path):
-    before = json.loads((unpack(f"{number}/notebook", tmp_path) / "program.json").read_text())
-    python = sys.executable if number == 8 else ready_python(*RECIPE_IMPORTS)  # one clean start suffices
-    program = [python, Path(__file__).with_name(f"released_program_{number}.py"), short_path]
-
-    finished = subprocess.run(program, capture_output=True, text=True, check=False)
-
-    assert finished.returncode == 0, finished.stderr
-    now = json.loads(finished.stdout)
-    for record in before.get("tables", {}).get("accuracy", ()):
-        record.pop("global_equal", None)  # a new task's result has the pooled class rates
-    assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
-    assert now["accuracy"] == pytest.approx(before["accuracy"], abs=0.15), "0.5.0 has no seed, and defaults change"
-    assert now.get("classes") == before.get("classes")

@@ -1,6 +1,6 @@
 """A testnet of 0.8.0 or later with group models and open work opens whole and verifies (see `pending`).
 
-`test_running_tasks` finishes the work of edition 12, and `test_outdated_tasks` ends that of the others.
+`test_running_tasks` finishes the work from edition 12 on, and `test_outdated_tasks` ends that of the others.
 """
 
 import pytest

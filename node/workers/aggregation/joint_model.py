@@ -15,12 +15,10 @@ from bflnode.consensus.chain.specification import (
 )
 from bflnode.consensus.chain.task import SettledClient, SettledRound, held_classes
 from bflnode.consensus.chain.terms import (
-    FOURTH_TRAINING_VERSION,
     NO_BLOB,
     Terms,
     has_group_models,
     optimiser_of,
-    training_version,
 )
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.clustering.base_models import majority_cluster
@@ -74,7 +72,7 @@ class JointSource:
         if the task has no second check, or the cluster no other member.
         """
         aggregation, is_mixed = self.settled.aggregation, STRATEGY_RULES[self.specification.rule].mixes_global_model
-        if training_version(self.terms) < FOURTH_TRAINING_VERSION or is_mixed or aggregation is None:
+        if is_mixed or aggregation is None:
             return None
         clusters = aggregation.outputs[: len(aggregation.centroids)]
         if len(clusters) < 2 or base not in clusters:

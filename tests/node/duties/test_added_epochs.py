@@ -29,9 +29,9 @@ class Machine:
         return job.epochs, job.training.min_steps
 
 
-def task(architecture="mlp/1x8x8/10", samples=100, version=4):
+def task(architecture="mlp/1x8x8/10", samples=100):
     site = Participant(bytes(32), samples, (samples,), bytes(32), NO_BLOB, 0, False, 0)
-    terms = replace(BFLN_TERMS, min_steps=100, training_version=version)
+    terms = replace(BFLN_TERMS, min_steps=100)
     return TaskView(bytes(32), replace(STANDARD_TASK, architecture=architecture), terms, participant=site)
 
 
@@ -49,8 +49,7 @@ async def test_a_slow_site_meets_the_deadline_with_the_tasks_epochs(autojump_clo
     assert (await training.run(JOB, task(architecture)), machine.started) == ((5, 0), 3)
 
 
-@pytest.mark.parametrize("kept", [task(samples=2_000), task(version=3)], ids=["large site", "edition 12"])
-async def test_other_training_is_never_interrupted(autojump_clock, kept):
+async def test_a_large_site_is_never_interrupted(autojump_clock):
     machine = Machine(0.9 * DEADLINE_S)
 
-    assert (await TimedTraining(machine).run(JOB, kept), machine.started) == ((5, 100), 1)
+    assert (await TimedTraining(machine).run(JOB, task(samples=2_000)), machine.started) == ((5, 100), 1)

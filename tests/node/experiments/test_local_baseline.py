@@ -11,7 +11,7 @@ from sklearn.datasets import load_digits
 from benchmarks.local_baseline import baseline_accuracy
 from benchmarks.scorecard.references import plain_loop
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
-from bflnode.consensus.chain.terms import SECOND_TRAINING_VERSION, terms_in_force
+from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes, save_shard
 from bflnode.fl.methods.baselines import LocalOnly
@@ -115,7 +115,7 @@ def test_a_node_and_an_experiment_train_the_same_baseline(tmp_path, monkeypatch,
 
 
 @pytest.mark.slow
-def test_baseline_is_as_accurate_as_a_plain_loop_unless_its_task_is_of_edition_8(tmp_path):
+def test_baseline_is_as_accurate_as_a_plain_loop(tmp_path):
     """Label smoothing overfits noisy images."""
     digits, network = load_digits(), architecture("mlp/1x16x16/10")
     images = np.kron(digits.images[:, None] / 16, np.ones((2, 2)))
@@ -125,10 +125,8 @@ def test_baseline_is_as_accurate_as_a_plain_loop_unless_its_task_is_of_edition_8
 
     outputs = plain_loop(site.train.inputs, site.train.labels, network.id, site.test.inputs)
     plain = np.mean(outputs.argmax(axis=1) == site.test.labels)
-    older, present = (baseline_accuracy(network, site, tmp_path, SECOND_TRAINING_VERSION + age) for age in (0, 1))
 
-    assert present > plain - 0.015
-    assert older < plain - 0.02
+    assert baseline_accuracy(network, site, tmp_path) > plain - 0.015
 
 
 @pytest.mark.parametrize(

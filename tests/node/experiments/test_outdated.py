@@ -1,4 +1,4 @@
-"""Runs that began under other defaults are reported as they ran, and are neither continued nor reused."""
+"""Runs of an earlier edition or trainer are reported as they ran, and are neither continued nor reused."""
 
 import re
 import shlex
@@ -65,6 +65,21 @@ def test_a_run_of_an_earlier_edition_is_kept_and_its_refusal_repeats_it(make, tm
     assert rounds(folder) == [1]
     assert ("remove `edition`" in str(raised.value)) == (original == "with edition")
     assert rounds(repeated(str(raised.value))) == [2]
+
+
+def test_a_run_of_an_earlier_trainer_is_neither_continued_nor_reused_and_its_refusal_repeats_it(make):
+    folder = stored_with(run(make(None, ["fedavg"], **SMALL), stop_after=1), format=1)
+    before = report(folder)
+
+    refusal = command_line.complaint(command_line.run("experiment", "resume", folder.path), 1)
+    again = command_line.run("experiment", "run", folder.source / "x.toml", "-o", folder.path)
+
+    assert "cannot be completed, because an earlier version of bflnode began it" in refusal
+    assert command_line.complaint(again, 1) == refusal
+    assert (rounds(folder), report(folder)) == ([1], before)
+    assert rounds(repeated(refusal)) == [2]
+    with pytest.raises(ExperimentError, match="cannot be reused, because an earlier version of bflnode began it"):
+        make(None, ["fedavg"], seeds=[1, 2], **SMALL)
 
 
 def test_the_runs_of_an_earlier_edition_are_not_reused(make):

@@ -25,10 +25,10 @@ from tests.node.tasks.test_modules import CLASSIFIER, LOOP, OWN_LOSS
 PAA = {"rule": "paa", "similarity": "updates"}
 
 
-def steps_at_sites(given, edition=LATEST_EDITION):
+def steps_at_sites(given):
     settings = parse_settings({"name": "a", "architecture": "mlp/1x8x8/10", "reward": 1, "participants": 4, **given})
     body = build_draft(settings, Path()).body
-    return site_training(body.specification, terms_in_force(body.terms, rules_of(edition))).min_steps
+    return site_training(body.specification, terms_in_force(body.terms, rules_of(LATEST_EDITION))).min_steps
 
 
 @pytest.mark.parametrize(
@@ -50,10 +50,6 @@ def steps_at_sites(given, edition=LATEST_EDITION):
 )
 def test_the_minimum_follows_the_strategy_and_the_model(given, steps):
     assert steps_at_sites(given) == steps
-
-
-def test_a_task_of_edition_12_has_a_minimum_only_under_the_default_strategy():
-    assert (steps_at_sites({}, 12), steps_at_sites(PAA, 12)) == (20, 0)
 
 
 def test_private_training_refuses_a_minimum():

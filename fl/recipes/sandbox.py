@@ -10,9 +10,12 @@ import shlex
 import shutil
 import subprocess
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from enum import Enum
 from functools import cache
 from pathlib import Path
+
+from bflnode.fl.data.samples import printable
 
 from .environment import QUERY_S, environment_paths
 from .hub_cache import hub_variables, model_paths, token_paths
@@ -44,6 +47,15 @@ _CONTAINER_MARKERS = (Path("/.dockerenv"), Path("/run/.containerenv"))
 _USER_NAMESPACES = {"user.max_user_namespaces": 10_000, "kernel.unprivileged_userns_clone": 1}
 """The kernel settings that forbid user namespaces when they are 0, with values that allow them."""
 
+_SYSTEM_PROC = ("cpuinfo", "meminfo", "stat", "loadavg", "uptime", "version", "devices", "modules", "driver", "sys")
+"""The entries of /proc that numeric libraries and GPU drivers read. None of them describes a process."""
+
+_NAMED_THREADS = 1024
+"""Thread ids that `_partial_proc` provides for. CUDA starts its threads early, and a sandbox counts ids from 1."""
+
+_SHOWN_LINKS = 3
+"""Links that a refusal names."""
+
 _WAY_OUT = "To trust a recipe with the node's rights instead, give `recipe add` or `recipe check` --no-sandbox"
 
 
@@ -54,13 +66,12 @@ class _Mount(Enum):
     WRITE = "--bind"
     DEVICE = "--dev-bind"
     EMPTY = "--tmpfs"
-    OWN_PROC = "--proc"
     OWN_DEV = "--dev"
 
 
 _BINDS = (_Mount.READ, _Mount.WRITE, _Mount.DEVICE)
 
-_PRIVATE = {Path("/proc"): _Mount.OWN_PROC, Path("/dev"): _Mount.OWN_DEV, Path("/tmp"): _Mount.EMPTY}
+_PRIVATE = {Path("/proc"): _Mount.EMPTY, Path("/dev"): _Mount.OWN_DEV, Path("/tmp"): _Mount.EMPTY}
 
 
 def sandboxed_python(
@@ -85,7 +96,7 @@ def sandboxed_python(
         has_gpu: whether the machine's GPUs are available.
 
     Raises:
-        RecipeError: as `require_sandbox`, or the interpreter does not start.
+        RecipeError: as `require_sandbox`, the interpreter does not start, or a link in the data leads out of view.
     """
     require_sandbox(sandbox)
     devices = gpu_devices() if has_gpu else []
@@ -106,7 +117,8 @@ def sandboxed_python(
         **_mounts(token_paths(named, variables), _Mount.EMPTY),
         **_mounts([work, state], _Mount.WRITE),
     }
-    options = _file_options(mounts, [*readable, *dataset, work, state])
+    links = [link for path in dataset for link in _readable_links(_real(path), mounts)]
+    options = [*_file_options(mounts, [*readable, *dataset, *links, work, state]), *_proc_options(_bubblewrap())]
     if (home := variables.get("HOME")) and _enclosing(_real(home), mounts) not in _BINDS:
         options += ["--dir", str(_real(home))]
     for name, value in hub_variables(named, variables).items():
@@ -117,7 +129,7 @@ def sandboxed_python(
 
 def require_sandbox(sandbox: Sandbox) -> None:
     """Raise `RecipeError` if this process cannot start a sandbox, or a readable path is missing or protected."""
-    _try_out(_bubblewrap())
+    _proc_options(_bubblewrap())
     advice = "give --sandbox-read only the files that the recipe needs besides its dataset"
     for name in sandbox.readable:
         path = _real(name)
@@ -137,18 +149,71 @@ def _bubblewrap() -> str:
 
 
 @cache
-def _try_out(program: str) -> None:
-    """Start an empty sandbox. Only success is cached, so a repair needs no restart."""
+def _proc_options(program: str) -> tuple[str, ...]:
+    """The options for /proc with which a sandbox starts. Only success is cached, so a repair needs no restart."""
     system = [Path(name) for name in _SYSTEM]
-    options = _file_options(_mounts(system, _Mount.READ) | _PRIVATE, system)
-    command = [*_launcher(program), *options, "/bin/sh", "-c", ":"]
-    try:
-        subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=QUERY_S, check=True)
-    except (OSError, subprocess.SubprocessError) as error:
-        output = (getattr(error, "stderr", None) or b"").decode(errors="replace")
-        reason = " ".join(output.split()) or "bubblewrap did not start"
-        remedies = "; ".join(_remedies(program))
-        raise RecipeError(f"this system forbids the recipe sandbox ({reason}): {remedies}. {_WAY_OUT}") from error
+    files = _file_options(_mounts(system, _Mount.READ) | _PRIVATE, system)
+    for options in (("--proc", "/proc"), tuple(_partial_proc())):
+        command = [*_launcher(program), *files, *options, "/bin/sh", "-c", ":"]
+        try:
+            subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=QUERY_S, check=True)
+        except (OSError, subprocess.SubprocessError) as error:
+            output = (getattr(error, "stderr", None) or b"").decode(errors="replace")
+        else:
+            return options
+    reason = " ".join(output.split()) or "bubblewrap did not start"
+    remedies = "; ".join(_remedies(program))
+    raise RecipeError(f"this system forbids the recipe sandbox ({reason}): {remedies}. {_WAY_OUT}")
+
+
+def _partial_proc() -> Iterator[str]:
+    """Options that assemble /proc from parts of the host's: the system's entries, and the interpreter's own folder.
+
+    Linux refuses a new procfs while a part of the present one is covered, as Nvidia's container runtime does. Mounting
+    all of the host's would show every process's command line. The interpreter's children see its /proc/self as theirs.
+    """
+    yield "--as-pid-1"  # the process that resolves /proc/self then becomes the interpreter
+    yield from ("--bind", "/proc/self", "/proc/self", "--symlink", "self", "/proc/1")
+    yield from ("--symlink", "self/mounts", "/proc/mounts")
+    for name in _SYSTEM_PROC:
+        yield from ("--ro-bind-try", f"/proc/{name}", f"/proc/{name}")
+    # CUDA writes its threads' names to task/ID/comm, with the sandbox's ids, and does not start if that is refused.
+    yield from ("--tmpfs", "/proc/self/task")
+    for thread_id in range(1, _NAMED_THREADS + 1):
+        yield from ("--dir", f"/proc/self/task/{thread_id}")
+
+
+def _readable_links(data: Path, mounts: Mapping[Path, _Mount]) -> list[Path]:
+    """The symbolic links in a dataset and in the folders that they lead to, without those of hidden names.
+
+    Raises:
+        RecipeError: a link would dangle in the sandbox, where loaders would skip it without a word.
+    """
+    folders = [data] if data.is_dir() else []
+    visited = set(folders)
+    links = []
+    dangling = []
+    while folders:
+        with suppress(PermissionError), os.scandir(folders.pop()) as entries:  # such as lost+found
+            for entry in entries:
+                if entry.name.startswith(".") or entry.is_file(follow_symlinks=False):
+                    continue
+                target = _real(entry.path)
+                if entry.is_symlink():
+                    links.append(Path(entry.path))
+                    if not target.exists() or mounts.get(target, _enclosing(target, mounts)) not in _BINDS:
+                        dangling.append(f"{entry.path} -> {target}")
+                        continue
+                if entry.is_dir() and target not in visited:
+                    visited.add(target)
+                    folders.append(target)
+    if dangling:
+        examples = ", ".join(map(printable, sorted(dangling)[:_SHOWN_LINKS]))
+        raise RecipeError(
+            f"the sandbox cannot follow {len(dangling)} of the links in {data} ({examples}), so the recipe would miss "
+            "their files: check that the targets exist, and name their folder with --sandbox-read"
+        )
+    return links
 
 
 def _remedies(program: str) -> Iterator[str]:
@@ -168,7 +233,7 @@ def _remedies(program: str) -> Iterator[str]:
     elif closed := [f"{name}={value}" for name, value in _USER_NAMESPACES.items() if _kernel_setting(name) == "0"]:
         yield f"{host}run `sudo sysctl {' '.join(closed)}`, and keep that setting in /etc/sysctl.d"
     elif not is_contained:
-        yield "allow this user to create user namespaces, and to mount /proc in them"
+        yield "allow this user to create user namespaces"
 
 
 def _kernel_setting(name: str) -> str | None:

@@ -1,4 +1,4 @@
-"""Caches of links in the real sandbox: Hugging Face models, and environments of uv."""
+"""Links in the real sandbox: Hugging Face models, environments of uv, and datasets."""
 
 import subprocess
 import sys
@@ -6,7 +6,7 @@ import venv
 
 import pytest
 
-from bflnode.fl.recipes.installation import Sandbox
+from bflnode.fl.recipes.installation import RecipeError, Sandbox
 from bflnode.fl.recipes.sandbox import sandboxed_python
 from tests.contrib.test_recipe_sandbox import skip_without_bubblewrap
 
@@ -15,12 +15,12 @@ pytestmark = pytest.mark.slow
 COMMIT = "a" * 40
 
 
-def printed(folder, code, readable=(), python=sys.executable):
+def printed(folder, code, readable=(), python=sys.executable, data=None):
     skip_without_bubblewrap()
     work, variables = folder / "work", {"HOME": str(folder / "service")}
     work.mkdir(exist_ok=True)
     sandbox = Sandbox(tuple(map(str, readable)))
-    command = sandboxed_python(sandbox, str(python), variables, work=work, state=work, data=None, has_gpu=False)
+    command = sandboxed_python(sandbox, str(python), variables, work=work, state=work, data=data, has_gpu=False)
     return subprocess.check_output([*command, "-c", code], env=variables, text=True).split()
 
 
@@ -56,3 +56,26 @@ def test_packages_that_uv_has_linked_can_be_imported(tmp_path):
     lay_out(wheel, files, {})
     lay_out(packages, {}, {name: wheel / name for name in files})
     assert printed(tmp_path, "import linked", python=tmp_path / "env/bin/python") == ["7"]
+
+
+def test_a_dataset_is_refused_until_all_its_links_can_be_followed(tmp_path):
+    files = {"scans/ill/1": "", "archive/ill/2": "", "tape/3": ""}
+    links = {
+        "disk": "archive",
+        "scans/ill/2025": "../../disk/ill",
+        "scans/again": "ill/1",
+        "scans/.lock": "absent",
+        "archive/ill/2024": tmp_path / "tape",
+    }
+    lay_out(tmp_path, files, links)
+    data = tmp_path / "scans"
+    walk = f"import os; print(*sorted(name for _, _, names in os.walk('{data}', followlinks=True) for name in names))"
+
+    with pytest.raises(RecipeError, match=r"1 of the links .*scans/ill/2025 -> .*archive/ill.*--sandbox-read"):
+        printed(tmp_path, walk, data=data)
+    with pytest.raises(RecipeError, match="archive/ill/2024 -> "):
+        printed(tmp_path, walk, [tmp_path / "archive"], data=data)
+    assert printed(tmp_path, walk, [tmp_path / "archive", tmp_path / "tape"], data=data) == [".lock", *"123", "again"]
+    (data / "unmounted").symlink_to(tmp_path / "archive/absent")
+    with pytest.raises(RecipeError, match="scans/unmounted -> "):
+        printed(tmp_path, walk, [tmp_path / "archive", tmp_path / "tape"], data=data)

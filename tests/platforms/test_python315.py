@@ -68,10 +68,24 @@ file = pathlib.Path("edited.py")
 file.write_text("def build():\n    return Linear(64, 9)\n")
 edited = importlib.import_module("edited")
 inspect.getsource(edited)
-file.write_text("def build():\n    return Linear(64, 20)\n")
-print(_source_of(importlib.reload(edited).build))
+for size in ("20", "False", "True", "None", "-1", "''"):
+    file.write_text(f"def build():\n    return Linear(64, {size})\n" + "#" * file.stat().st_size)
+    print(_source_of(importlib.reload(edited).build).splitlines()[1].strip())
 """
-"""Python keeps integers below 256 in its instructions, and not among a function's constants."""
+"""Python keeps small integers and common constants in its instructions, and not among a function's constants."""
+
+LAZY = """
+lazy import statistics
+lazy import os.path
+lazy import sizes
+lazy from fractions import Fraction
+from bflnode.node.studies.capture.recipe_source import write_recipe
+
+def build_model():
+    return statistics.mean([Fraction(1), sizes.width()]), os.path.basename("a/b")
+
+print(write_recipe({"build_model": build_model}, {}).text)
+"""
 
 RECIPE = """
 import multiprocessing, sys
@@ -263,5 +277,15 @@ def test_a_recipe_forks_unless_it_sets_another_start_method(small, tmp_path, met
 
 
 @pytest.mark.slow
-def test_a_reloaded_function_whose_small_integer_has_changed_gives_its_new_source(small, tmp_path):
-    assert "Linear(64, 20)" in small.run("python", "-c", RELOADED, cwd=tmp_path).stdout
+def test_a_reloaded_function_whose_constant_has_changed_gives_its_new_source(small, tmp_path):
+    lines = small.run("python", "-c", RELOADED, cwd=tmp_path).stdout.splitlines()
+    assert lines == [f"return Linear(64, {size})" for size in ("20", "False", "True", "None", "-1", "''")]
+
+
+@pytest.mark.slow
+def test_code_with_lazy_imports_becomes_a_recipe_for_an_older_python(small, tmp_path):
+    (tmp_path / "sizes.py").write_text("lazy import math\n\ndef width():\n    return math.isqrt(9)\n")
+    (tmp_path / "notebook.py").write_text(LAZY)
+    script = "import sys; sys.path.insert(0, '.'); import notebook"
+    (tmp_path / "recipe.py").write_text(small.run("python", "-c", script, cwd=tmp_path).stdout)
+    assert runpy.run_path(str(tmp_path / "recipe.py"))["build_model"]() == (2, "b")

@@ -415,6 +415,7 @@ class _Writer:
         """Add everything that a tree refers to, and edit it where the recipe has another name."""
         _inline_own_imports(root, scope)
         uses, replaced = free_names(root), set[ast.AST]()
+        scope |= {use.node.id: lookup.resolved(scope[use.node.id]) for use in uses if use.node.id in scope}
         if "train" in self._roles:
             uses = self._without_assigned(uses, scope)
         for use in sorted(uses, key=lambda one: one.node.id):

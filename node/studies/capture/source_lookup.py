@@ -29,6 +29,9 @@ PUBLIC_MODULES = ("bflnode", *(f"bflnode.{name}" for name in ("models", "dataset
 _CACHED_SOURCES = 512
 """More than the cells and files of a long notebook."""
 
+_INLINE_CONSTANTS = ("LOAD_SMALL_INT", "LOAD_COMMON_CONSTANT")
+"""Instructions that hold their value themselves: small integers, and from Python 3.15 on also `True` or `None`."""
+
 _FRAME_INSTRUCTIONS = ("RESUME", "RETURN_VALUE", "COPY_FREE_VARS", "MAKE_CELL")
 """Their positions can lie outside a lambda's body."""
 
@@ -133,11 +136,18 @@ def global_variable(use: Use, scope: Scope) -> tuple[ast.Name | ast.Attribute, s
     node: ast.Name | ast.Attribute = use.node
     name = use.node.id
     for parent in use.parents:
-        module = scope.get(name)
+        module = resolved(scope.get(name))
         if not (isinstance(parent, ast.Attribute) and inspect.ismodule(module)) or is_installed(module.__name__):
             break
         node, name, scope = parent, parent.attr, vars(module)
     return node, name, scope
+
+
+def resolved(value: Any) -> Any:
+    """The object behind a `lazy import` that has not been used yet (PEP 810); any other value as it is."""
+    with suppress(ImportError):  # the refusal of the proxy then names the variable
+        return value.resolve() if type(value) is getattr(types, "LazyImportType", None) else value
+    return value
 
 
 def assigns_attribute(name: str, scope: Scope) -> bool:
@@ -299,7 +309,7 @@ def _fingerprint(code: CodeType) -> object:
     constants = tuple(_fingerprint(one) if isinstance(one, CodeType) else one for one in code.co_consts)
     instructions = list(dis.get_instructions(code))
     operators = tuple(one.argrepr for one in instructions if one.opname.endswith("_OP"))
-    constants += tuple(one.argval for one in instructions if one.opname == "LOAD_SMALL_INT")  # from Python 3.14 on
+    constants += tuple((one.opname, one.arg) for one in instructions if one.opname in _INLINE_CONSTANTS)
     return code.co_qualname, code.co_firstlineno, code.co_names, code.co_varnames, constants, operators
 
 

@@ -91,6 +91,22 @@ def test_a_recipe_with_another_loss_than_the_live_code_is_refused(node, monkeypa
 
 
 @pytest.mark.slow
+def test_a_notebook_with_tf32_passes_the_comparison_and_keeps_its_precision(node):
+    """A CPU has no TF32, so the model's output depends on the setting itself."""
+    read("data", "add", "rows", "rows.npz")
+    scale = "(2 if torch.backends.cuda.matmul.fp32_precision == 'tf32' else 1)"
+    model = notebook("import torch" + NET.replace("math.tau", scale))["Net"]
+    torch.set_float32_matmul_precision("high")
+    try:
+        lines = []
+        training_settings(node.home, model, "", {}, lines.append)
+        assert torch.get_float32_matmul_precision() == "high"
+    finally:
+        torch.set_float32_matmul_precision("highest")
+    assert [line[:18] for line in lines if "compar" in line] == ["building the model"]
+
+
+@pytest.mark.slow
 def test_dropout_on_a_feature_map_passes_the_comparison(node):
     np.savez("images.npz", x=np.random.default_rng(0).random((60, 1, 8, 8), "f"), y=np.arange(60) % 2)
     read("data", "add", "images", "images.npz")

@@ -7,7 +7,6 @@ Where data comes from is in `datasets`, how it is spread over clients in `partit
 import logging
 import tokenize
 import zipfile
-import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -18,6 +17,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.support.archives import ARCHIVE_FAILURES
 from bflnode.fl.support.bulk import short_hashes
 from bflnode.fl.support.mapped_arrays import mapped_array, save_mappable
 
@@ -651,7 +651,7 @@ def read_npz(path: Path, keys: Iterable[str], *, is_mapped: bool = False) -> dic
 
 
 _UNREADABLE = (
-    *(OSError, EOFError, ValueError, RuntimeError, zipfile.BadZipFile, zlib.error),
+    *(OSError, EOFError, ValueError, RuntimeError, *ARCHIVE_FAILURES),
     # What numpy lets through of a header that announces too much, or is no literal of Python.
     *(MemoryError, OverflowError, TypeError, KeyError, tokenize.TokenError),
 )

@@ -9,14 +9,27 @@ import tarfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import IO, cast
+from typing import IO, Any, cast
 
 MAX_TAR_HEADER_SIZE = 2**20
 """Bytes of one member's headers: long names and extended attributes take a few thousand."""
 
-ARCHIVE_FAILURES = (tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
+ARCHIVE_FAILURES: tuple[type[Exception], ...] = (tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
+
+_DECOMPRESSORS: dict[int, Callable[[], Any]] = {
+    zipfile.ZIP_BZIP2: bz2.BZ2Decompressor,
+    zipfile.ZIP_LZMA: partial(lzma.LZMADecompressor, lzma.FORMAT_ALONE),
+}
+"""For the compression methods whose output zipfile does not limit."""
+
+with suppress(ImportError):  # a recipe's Python may be older than 3.14
+    from compression import zstd
+
+    ARCHIVE_FAILURES += (zstd.ZstdError,)
+    _DECOMPRESSORS[zipfile.ZIP_ZSTANDARD] = zstd.ZstdDecompressor
 
 _PIECE_SIZE = 2**16
 
@@ -88,19 +101,18 @@ def zip_members(archive: zipfile.ZipFile) -> Iterator[Member]:
 
 
 def _read_zip(archive: zipfile.ZipFile, member: zipfile.ZipInfo, size: int) -> bytes:
-    if member.compress_type not in (zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA):
+    if member.compress_type not in _DECOMPRESSORS:
         with archive.open(member) as file:
             return file.read(size)
-    # zipfile does not limit the output of these two methods, so take the compressed bytes from it.
+    # Take the compressed bytes from zipfile, and limit the output here.
     stored = copy.copy(member)
     stored.compress_type, stored.file_size = zipfile.ZIP_STORED, member.compress_size
     del stored.CRC
     content = bytearray()
     with archive.open(stored) as file:
-        decompressor: bz2.BZ2Decompressor | lzma.LZMADecompressor = bz2.BZ2Decompressor()
+        decompressor = _DECOMPRESSORS[member.compress_type]()
         if member.compress_type == zipfile.ZIP_LZMA:
             # Zip has 4 bytes before the 5 of LZMA's properties; an .lzma file has the size, here unknown, after them.
-            decompressor = lzma.LZMADecompressor(lzma.FORMAT_ALONE)
             decompressor.decompress(file.read(9)[4:] + b"\xff" * 8)
         while len(content) < size and not decompressor.eof and (piece := file.read(_PIECE_SIZE)):
             content += decompressor.decompress(piece, size - len(content))

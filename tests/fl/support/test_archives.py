@@ -5,13 +5,13 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
-from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.data.samples import DatasetError, read_npz
 from bflnode.fl.images import file_tree
 from bflnode.fl.images.file_tree import list_files, read_files
 from tests.fl.images.test_folder import picture, write_tar, write_tree, write_zip
 
 
-@pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])
+@pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA, zipfile.ZIP_ZSTANDARD])
 def test_zip_member_is_not_inflated_beyond_its_stated_size(tmp_path: Path, method: int) -> None:
     size = 12 * 2**20
     with zipfile.ZipFile(tmp_path / "a.zip", "w", method) as archive:
@@ -27,6 +27,21 @@ def test_zip_member_is_not_inflated_beyond_its_stated_size(tmp_path: Path, metho
     assert good.content == picture(1)
     assert "Bad CRC-32" in bad.fault
     assert peak < size
+
+
+@pytest.mark.parametrize("method", [zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA, zipfile.ZIP_ZSTANDARD])
+def test_a_damaged_zip_member_is_a_fault_of_the_file(tmp_path: Path, method: int) -> None:
+    path = tmp_path / "a.zip"
+    with zipfile.ZipFile(path, "w", method) as archive:
+        archive.writestr("x.npy", picture(1))
+    content = bytearray(path.read_bytes())
+    start = content.index(b"x.npy") + len("x.npy") + 4
+    content[start : start + 12] = b"\xff" * 12
+    path.write_bytes(content)
+    [file] = read_files(path, {PurePosixPath("x.npy")})
+    assert file.fault
+    with pytest.raises(DatasetError, match="cannot be read as"):
+        read_npz(path, ["x"])
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,6 @@
 """Changing values in a TOML file that a person edits, with its comments and layout kept."""
 
 import logging
-import tomllib
 from collections.abc import Mapping, MutableMapping
 from contextlib import suppress
 from pathlib import Path
@@ -9,7 +8,7 @@ from typing import Any
 
 import tomli_w
 
-from bflnode.fl.support.text_file import NO_BREAK_SPACE, decode
+from bflnode.fl.support.text_file import NO_BREAK_SPACE, decode, parse_toml_text
 
 from .toml_file import TomlFileError, parse_table
 
@@ -33,7 +32,7 @@ def edited_toml(content: bytes, changes: Mapping[str, Any], path: Path) -> bytes
         with suppress(TOMLKitError, ValueError):
             document = tomlkit.parse(source)
             _apply(document, changes, path)
-            if tomllib.loads(result := document.as_string()) == expected:
+            if parse_toml_text(result := document.as_string()) == expected:
                 return result.encode()
     _log.warning("the comments and the layout of %s could not be kept", path)
     return tomli_w.dumps(expected).encode()

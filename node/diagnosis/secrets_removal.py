@@ -8,7 +8,6 @@ in each form that a program may write them in.
 import base64
 import os
 import re
-import tomllib
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -89,7 +88,7 @@ def _secrets(home: Home) -> Iterator[bytes]:
     yield from _content(home.rpc_token_file)
     if home.configuration_file.is_file():
         # Where it can't be read, nobody has read secrets from it either.
-        with suppress(tomllib.TOMLDecodeError, TextFileError):
+        with suppress(ValueError):
             yield from _named(parse_toml_text(read_text(home.configuration_file, MAX_FILE_BYTES)), home)
     named = {name: value for name, value in os.environ.items() if name.startswith((ENVIRONMENT_PREFIX, *VARIABLES))}
     yield from _named(named, home)

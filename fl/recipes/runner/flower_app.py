@@ -7,7 +7,6 @@ import os
 import shlex
 import shutil
 import sys
-import tomllib
 from functools import reduce
 from pathlib import Path
 from typing import Any, NoReturn
@@ -26,7 +25,8 @@ def app_settings() -> tuple[dict[str, str], dict[str, Any]]:
     """The component references and the run config, whose nested keys are joined by dots."""
     path = Path("pyproject.toml")
     content = path.read_bytes() if path.is_file() else b""
-    document = tomllib.loads(content.decode(json.detect_encoding(content)))  # `text_file` is not importable here
+    toml = importlib.import_module("tomli" if importlib.util.find_spec("tomli") else "tomllib")  # tomli reads TOML 1.1
+    document = toml.loads(content.decode(json.detect_encoding(content)))  # `text_file` is not importable here
     app = document.get("tool", {}).get("flwr", {}).get("app", {})
     return app.get("components", {}), _flattened(app.get("config", {}))
 

@@ -36,6 +36,10 @@ def test_a_file_is_read_up_to_its_bound(tmp_path: Path) -> None:
         read_text(tmp_path / "file", 4)
 
 
+def test_toml_1_1_is_read_by_every_python() -> None:
+    assert parse_toml_text('a = {\n  b = 1.50,\n  c = "\\x41",\n}', parse_float=str) == {"a": {"b": "1.50", "c": "A"}}
+
+
 def test_toml_that_was_pasted_from_a_web_page_is_read_and_text_in_quotes_left_alone() -> None:
     assert parse_toml_text("[p2p]\n\N{NO-BREAK SPACE} port\N{NO-BREAK SPACE}= 7\n") == {"p2p": {"port": 7}}
     assert parse_toml_text('name = "10\N{NO-BREAK SPACE}km"') == {"name": "10\N{NO-BREAK SPACE}km"}

@@ -4,10 +4,10 @@ All copies of a model share the storage of the frozen parameters that are not se
 from the time when the model was built, and not by comparing two copies.
 """
 
-import zlib
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Any, Self
 
@@ -16,6 +16,12 @@ from torch import nn
 
 from .frozen_names import DECLARATION, NOT_LITERAL, declared_names, is_declared, refusal_text
 from .own_head import OwnModelError
+
+CHUNK_WORDS = 2**20
+"""The words of a tensor that are hashed at once, which takes 16 MiB of its device's memory."""
+
+CHUNK_MULTIPLIER = 0x2545F4914F6CDD1D
+"""Makes a checksum depend on the order of the chunks. It is odd, so multiplying by it loses no bit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,9 +46,8 @@ class FrozenGuard:
         # These renormalise the rows that they read, in prediction too, so the delivered model loses nothing.
         exempt |= {id(one.weight) for one in model.modules() if isinstance(one, nn.Embedding) and one.max_norm}
         tensors = (*model.named_parameters(), *model.named_buffers())
-        return cls(
-            entries, sent, {name: _checksum(one) for name, one in tensors if name in state and id(one) not in exempt}
-        )
+        guarded = {name: tensor for name, tensor in tensors if name in state and id(tensor) not in exempt}
+        return cls(entries, sent, _checksums(guarded))
 
     def __deepcopy__(self, _: object) -> Self:
         return self
@@ -52,9 +57,8 @@ class FrozenGuard:
         if not self.checksums:
             return
         state = model.state_dict()
-        changed = [
-            name for name, built in self.checksums.items() if name not in state or _checksum(state[name]) != built
-        ]
+        present = _checksums({name: state[name] for name in self.checksums if name in state})
+        changed = [name for name, built in self.checksums.items() if present.get(name) != built]
         if not changed:
             return
         for name in changed:
@@ -107,12 +111,34 @@ def is_sendable(tensor: torch.Tensor) -> bool:
     return is_plain and bool(tensor.isfinite().all())
 
 
-def _checksum(tensor: torch.Tensor) -> int:
-    """The CRC-32 of the values. A version counter would miss changes through `tensor.data`."""
-    values = tensor.detach().cpu()
+def _checksums(tensors: Mapping[str, torch.Tensor]) -> dict[str, int]:
+    """The checksum of each tensor. Only these numbers leave the device, in one transfer."""
+    sums = [_checksum(tensor.detach()) for tensor in tensors.values()]
+    values = torch.stack([value.to(sums[0].device) for value in sums]).tolist() if sums else []
+    return dict(zip(tensors, values, strict=True))
+
+
+def _checksum(values: torch.Tensor) -> torch.Tensor:
+    """A multilinear hash of the bits, modulo 2^64, which is exact and so the same on every device.
+
+    A version counter would miss changes through `tensor.data`.
+    """
     if values.layout != torch.strided:
         sparse = values.to_sparse().coalesce()
         return _checksum(sparse.indices()) ^ _checksum(sparse.values())
     dense = values.int_repr() if values.is_quantized else values.resolve_conj()
     flat = dense.contiguous().as_strided((dense.numel(),), (1,))  # a single value keeps any stride in `reshape`
-    return zlib.crc32(flat.view(torch.uint8).numpy().data)
+    words = flat.view({1: torch.uint8, 2: torch.int16}.get(flat.element_size(), torch.int32))
+    total = words.new_zeros((), dtype=torch.int64)
+    scratch = total.new_empty(min(len(words), CHUNK_WORDS))  # on a CPU, page faults would take most of the time
+    for chunk in words.split(CHUNK_WORDS):
+        products = scratch[: len(chunk)].copy_(chunk).mul_(_coefficients(chunk.device)[: len(chunk)])
+        total = total * CHUNK_MULTIPLIER + products.sum()
+    return total
+
+
+@cache
+def _coefficients(device: torch.device) -> torch.Tensor:
+    """Fixed random odd numbers, so that a change of one word always changes the sum."""
+    generator = torch.Generator().manual_seed(0)
+    return (torch.randint(2**62, (CHUNK_WORDS,), generator=generator, device="cpu") | 1).to(device)

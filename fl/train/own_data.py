@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from itertools import chain, groupby, islice
 from typing import Any, cast
 
@@ -23,6 +24,23 @@ Pair = tuple[NDArray[Any], NDArray[Any]]
 """An input and its target, or a batch of each."""
 
 _CHANGING_LABEL = "a sample's label changes between reads: keep it fixed, or define loss"
+
+
+@dataclass(frozen=True, slots=True)
+class Columns:
+    """The arrays behind a plain `TensorDataset`, from which a batch is read by indexing.
+
+    Attributes:
+        arrays: one for each item of a sample. They share the memory of the user's tensors.
+        rows: the row of each sample, if the dataset is a `Subset`.
+    """
+
+    arrays: tuple[NDArray[Any], ...]
+    rows: NDArray[np.int64] | None = None
+
+    def take(self, column: int, indices: slice | NDArray[np.int64]) -> NDArray[Any]:
+        """One item of these samples. The result for a slice may be a view."""
+        return np.ascontiguousarray(self.arrays[column][indices if self.rows is None else self.rows[indices]])
 
 
 class LazyInputs:
@@ -67,11 +85,30 @@ class LazyInputs:
         return self.shape[0]
 
     def __getitem__(self, indices: slice | NDArray[np.int64]) -> Tree:
+        if self.has_pairs and self.columns:
+            return _converted(self.columns.take(0, indices), "input")
         chosen = range(len(self))[indices] if isinstance(indices, slice) else indices.tolist()
         if self.has_pairs:
             return _stacked([self.pair(index)[0] for index in chosen])
         inputs, targets = self.form.split(self.collated(chosen))
         return inputs if self.labels is None else _aligned(inputs, targets, self.labels[indices])
+
+    @cached_property
+    def columns(self) -> Columns | None:
+        """The dataset's arrays; None if its samples must be read one by one, which also names a non-finite input."""
+        columns = _columns(self.dataset) if self.form.collate is None else None
+        if columns is None or not self.has_pairs:
+            return columns
+        inputs = columns.arrays[0]
+        limit = np.finfo(np.float32).max
+        is_finite = inputs.dtype.kind != "f" or (-limit <= inputs.min(initial=0) and inputs.max(initial=0) <= limit)
+        return columns if is_finite else None
+
+    def arrays(self, indices: slice | NDArray[np.int64] = slice(None)) -> Pair | None:
+        """The inputs and targets of these samples, typed as by `pair`; None unless they are pairs in `columns`."""
+        if not (self.has_pairs and self.columns):
+            return None
+        return self[indices], _converted(self.columns.take(1, indices), "label")
 
     def sample(self, index: int) -> Any:
         """One sample as the dataset gives it."""
@@ -83,6 +120,9 @@ class LazyInputs:
 
     def collated(self, indices: Sequence[int]) -> Tree:
         """The batch of these samples; raises `OwnModelError`."""
+        if columns := self.columns:
+            rows = np.asarray(indices, np.int64)
+            return [_batch_tensor(torch.from_numpy(columns.take(at, rows))) for at in range(len(columns.arrays))]
         samples, collate = [self.dataset[index] for index in indices], self.form.collate
         try:
             batch = collate(samples) if collate else default_batch([_with_arrays(one) for one in samples])
@@ -122,6 +162,8 @@ class LazyData(LabelledData):
         if not samples.has_pairs:
             batch = samples.collated(indices.tolist())
             return (batch, None) if samples.form.is_whole else samples.form.split(batch)
+        if (arrays := samples.arrays(indices)) is not None:
+            return arrays[0], arrays[1] if self.classes == 1 else self.labels[indices]
         inputs, targets = zip(*map(samples.pair, indices.tolist()), strict=True)
         if self.classes == 1:
             return _stacked(inputs), _stacked(targets)
@@ -221,7 +263,8 @@ def first_input(data: LabelledData) -> bytes:
 
 def evaluation_batches(data: LabelledData, size: int, device: torch.device) -> Iterator[tuple[int, Tree]]:
     """All samples in order, as batches on the device with their sizes. Whole test images may differ in shape."""
-    if not isinstance(data.inputs, LazyInputs) or data.inputs.form.collate is not None or data.inputs.has_graphs:
+    lazy = data.inputs if isinstance(data.inputs, LazyInputs) else None
+    if lazy is None or lazy.columns or lazy.form.collate is not None or lazy.has_graphs:
         order = in_order(len(data), size)
         yield from zip(map(len, order), load_batches(data, order, device), strict=True)
         return
@@ -239,6 +282,23 @@ class _Singles:
 
     def __getitem__(self, indices: NDArray[np.int64]) -> list[Tree]:
         return [read_batch(self.data, index) for index in indices.reshape(-1, 1)]
+
+
+def _columns(dataset: Any) -> Columns | None:
+    """None unless the dataset only indexes numeric arrays in memory. A subclass may transform its samples."""
+    if type(dataset) is Subset:
+        if (whole := _columns(dataset.dataset)) is None:
+            return None
+        rows = np.asarray(dataset.indices, np.int64)
+        return Columns(whole.arrays, rows if whole.rows is None else whole.rows[rows])
+    if type(dataset) not in (TensorDataset, StackDataset):
+        return None
+    parts = dataset.tensors if type(dataset) is TensorDataset else dataset.datasets
+    try:
+        arrays = tuple(part.numpy() if type(part) is torch.Tensor else part for part in parts)
+    except (TypeError, RuntimeError):  # sparse, bfloat16, on a GPU, or with gradients
+        return None
+    return Columns(arrays) if all(type(part) is np.ndarray and part.dtype.kind in "biuf" for part in arrays) else None
 
 
 def _batch_tensor(tensor: torch.Tensor) -> torch.Tensor:
@@ -269,6 +329,10 @@ def _numbered(network: OwnNetwork) -> tuple[str, ...]:
 
 
 def _labels(inputs: LazyInputs, classes: int) -> Labels:
+    if inputs.has_pairs and inputs.columns:
+        targets = inputs.columns.take(1, slice(None))
+        if targets.size == len(inputs) and np.isin(targets, np.arange(classes)).all():
+            return targets.ravel().astype(np.int64)
     labels = np.empty(len(inputs), np.int64)
     for index in range(len(inputs)):
         label: NDArray[Any] | None
@@ -376,8 +440,12 @@ def _array(value: Any, part: str, index: int) -> NDArray[Any]:
     is_plain = isinstance(value, np.ndarray | np.generic | int | float | list)
     if not is_plain or (array := np.asarray(value)).dtype.kind not in "biuf":
         raise OwnModelError(f"the {part} of sample {index} is a {type(value).__name__}: convert it to one tensor")
-    if array.dtype.kind != "f":
-        return array if part == "input" and array.dtype == np.uint8 else array.astype(np.int64, copy=False)
-    if part == "input" and not np.isfinite(array).all():
+    if part == "input" and array.dtype.kind == "f" and not np.isfinite(array).all():
         raise OwnModelError(f"the input of sample {index} has a NaN or an infinity: replace it in load_data")
-    return array.astype(np.float32, copy=False)
+    return _converted(array, part)
+
+
+def _converted(array: NDArray[Any], part: str) -> NDArray[Any]:
+    if part == "input" and array.dtype == np.uint8:
+        return array
+    return array.astype(np.float32 if array.dtype.kind == "f" else np.int64, copy=False)

@@ -201,6 +201,8 @@ OTHERS = {
 @pytest.mark.filterwarnings("ignore:.*torch.jit")
 @pytest.mark.parametrize("name", OTHERS)
 def test_other_models_learn_and_report_no_accuracy(tmp_path, name):
+    if name == "scripted" and not hasattr(torch.jit, "script"):
+        pytest.skip("this version of torch cannot script a module")
     build, data, hooks = OTHERS[name]
     task = Task(tmp_path, build, data, **hooks)
     metrics = task.train()

@@ -6,6 +6,7 @@ files, and imports them when it is loaded. Like every pickle, it then runs code.
 
 import copyreg
 import importlib
+import pickle
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -27,9 +28,15 @@ class Source:
     """A recipe's files and the modules of one import. Pickle stores it once, however many objects refer to it."""
 
     def __init__(
-        self, importer: Import, files: Mapping[str, bytes], digest: str, modules: Mapping[str, ModuleType]
+        self,
+        importer: Import,
+        files: Mapping[str, bytes],
+        digest: str,
+        modules: Mapping[str, ModuleType],
+        unselected: str,
     ) -> None:
-        """Mark the modules, and let the instances of their classes be pickled."""
+        """Mark the modules, and let their classes' instances be pickled, unless the recipe has `unselected` files."""
+        self._unselected = unselected
         self._arguments, self.modules = (importer, files, digest), dict(modules)
         for module in modules.values():
             setattr(module, _SOURCE, self)
@@ -48,6 +55,11 @@ class Source:
         return self
 
     def __reduce__(self) -> tuple[Any, ...]:
+        if self._unselected:
+            raise pickle.PicklingError(
+                f"the pickle would contain files of the recipe that may hold data ({self._unselected}): save the "
+                "model's state_dict instead"
+            )
         return _imported, (*self._arguments, tuple(self.modules))
 
 

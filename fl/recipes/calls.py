@@ -17,6 +17,7 @@ from bflnode.fl.support.devices import DeviceUse, cpu_fallback, visible_gpus
 from bflnode.fl.tensors.parts import LazyTensors, spans
 from bflnode.fl.tensors.weights import Tensor
 
+from .folder import left_out_note
 from .installation import Installation, RecipeConfig, RecipeError
 from .output import recipe_gpu_error
 from .process import RecipeProcess
@@ -206,8 +207,12 @@ def _logged_call(
                     log.write(_GPU_HINT)
                 if installation.sandbox is not None and failure.fault is not Fault.UNTRAINABLE:
                     log.write(_SANDBOX_HINT + (_HUB_HINT if "huggingface" in output else b""))
+                message = f"the recipe {failure.fault.value} in {request.action}: see {installation.log}"
+                with suppress(RecipeError):  # the folder may have changed since the process started
+                    if note := left_out_note(Path(installation.folder), output, installation.digest):
+                        message += f". Note that {note}"
                 raise RecipeError(
-                    f"the recipe {failure.fault.value} in {request.action}: see {installation.log}",
+                    message,
                     _tail(log, start).decode(errors="replace"),
                     failure.fault,
                 ) from None

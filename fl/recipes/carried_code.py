@@ -14,7 +14,7 @@ from pathlib import Path
 
 from bflnode.fl.support.characters import is_printable
 
-from .folder import MAX_DEPTH, MAX_FILES, recipe_digest, recipe_files
+from .folder import MAX_DEPTH, MAX_FILES, recipe_digest, recipe_files, stored_digest, stored_files, unselected_files
 from .installation import RecipeError
 
 MAX_CODE_BYTES = 2**20
@@ -34,13 +34,15 @@ def packed_code(folder: Path, digest: str) -> str:
     """The files that a recipe's hash covers; empty if they exceed `MAX_CODE_BYTES`.
 
     Raises:
-        RecipeError: the folder cannot be read, or has another hash.
+        RecipeError: the folder cannot be read, has another hash, or has files that a new recipe would leave out.
     """
-    if sum((folder / name).stat().st_size for name in recipe_files(folder)) > MAX_CODE_BYTES:
+    if sum((folder / name).stat().st_size for name in recipe_files(folder, digest)) > MAX_CODE_BYTES:
         return ""
     with tempfile.TemporaryDirectory(prefix="bflnode-recipe-") as copy:
-        if recipe_digest(folder, copy_to=Path(copy)) != digest:
+        if recipe_digest(folder, Path(copy), digest) != digest:
             raise RecipeError(f"{folder} is not the recipe {digest[:12]}")
+        if others := unselected_files(Path(copy)):
+            raise RecipeError(f"it has files that may hold data ({others}), so the export is as with --no-code")
         files = read_files(Path(copy))
     if not all(map(_is_safe, files)):
         raise RecipeError(f"{folder} has a file name with a backslash, a colon or a control character")
@@ -59,7 +61,7 @@ def carried_files(text: str, digest: str) -> dict[str, bytes]:
     try:
         with temporary_folder(files) as folder:
             # A file that the hash ignores, such as bytecode, must not reach a reviewer's folder.
-            is_recipe = set(recipe_files(folder)) == set(files) and recipe_digest(folder) == digest
+            is_recipe = set(stored_files(folder)) == set(files) and stored_digest(folder) == digest
     except (RecipeError, FileExistsError, NotADirectoryError, IsADirectoryError) as error:
         raise CodeError(_DAMAGED) from error
     if not is_recipe:
@@ -68,8 +70,8 @@ def carried_files(text: str, digest: str) -> dict[str, bytes]:
 
 
 def read_files(folder: Path) -> dict[str, bytes]:
-    """The contents of a recipe's files by name."""
-    return {name: (folder / name).read_bytes() for name in recipe_files(folder)}
+    """The contents of the files in a recipe's copy, by name."""
+    return {name: (folder / name).read_bytes() for name in stored_files(folder)}
 
 
 def write_files(files: Mapping[str, bytes], folder: Path) -> None:

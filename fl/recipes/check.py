@@ -16,6 +16,7 @@ from bflnode.fl.train.settings import REGULARISED, TrainingOptions
 
 from .check_steps import try_steps
 from .declaration import Declaration, declare, logged_warnings
+from .folder import left_out_note
 from .installation import Installation, RecipeConfig
 from .learner import RecipeLearner, count_samples, describe, recipe_learner
 from .own_model import request_round
@@ -68,7 +69,7 @@ def check_recipe(
     retrained = _second_round(learner, trained, data, replace(config, round=config.round + 1))
     progress("counting the training samples")
     samples = count_samples(installation, data, config)
-    warnings = list(logged_warnings(installation))
+    warnings = [*logged_warnings(installation), *filter(None, [left_out_note(Path(installation.folder))])]
     if declaration.refusal:
         warnings.append(
             f"the aggregation of {declaration.strategy} is not supported, because {declaration.refusal}: a task must "

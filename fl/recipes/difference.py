@@ -8,7 +8,7 @@ from pathlib import Path
 
 from bflnode.fl.support.characters import is_visible
 
-from .folder import recipe_files
+from .folder import stored_files
 from .source_text import review_warnings, source_lines, source_text
 
 MAX_LINES = 5000
@@ -38,8 +38,8 @@ class FileChange:
 
 
 def recipe_changes(old: Path, new: Path) -> list[FileChange]:
-    """The changes in the files that the hash covers; raises `RecipeError` or `OSError`."""
-    before, after = set(recipe_files(old)), set(recipe_files(new))
+    """The changes between the copies of two recipes; raises `RecipeError` or `OSError`."""
+    before, after = set(stored_files(old)), set(stored_files(new))
     changes = []
     for name in sorted(before | after, key=os.fsencode):
         first = (old / name).read_bytes() if name in before else b""

@@ -12,7 +12,7 @@ from types import ModuleType
 
 from ._pickling import Source
 from .carried_code import read_files
-from .folder import recipe_digest
+from .folder import recipe_digest, unselected_files
 from .installation import RecipeError
 from .runner.start_method import forking_by_default
 from .source_text import source_text
@@ -41,16 +41,17 @@ def imported_recipe(folder: Path, digest: str) -> Iterator[ModuleType]:
     """
     with tempfile.TemporaryDirectory(prefix="bflnode-recipe-") as scratch:
         copy = Path(scratch, "recipe")
-        if recipe_digest(folder, copy_to=copy) != digest:
+        if recipe_digest(folder, copy, digest) != digest:
             raise RecipeError(f"{folder} is not the recipe {digest[:12]}: restore its files")
         files, modules = read_files(copy), dict[str, ModuleType]()
+        unselected = unselected_files(copy)
         with _importable(copy, modules):
             with _inside(copy, ()):
                 code = importlib.import_module("recipe")
             yield code
         # An installed package can have the name of one of the recipe's folders.
         own = {name: one for name, one in modules.items() if str(getattr(one, "__file__", "")).startswith(str(copy))}
-        Source(imported_recipe, files, digest, own)
+        Source(imported_recipe, files, digest, own, unselected)
 
 
 @contextmanager

@@ -59,7 +59,7 @@ class RecipeProcess:
         with ExitStack() as cleanup:
             work = Path(tempfile.mkdtemp(prefix="bflnode-recipe-"))
             cleanup.callback(shutil.rmtree, work, ignore_errors=True)
-            if recipe_digest(Path(installation.folder), work / "recipe") != installation.digest:
+            if recipe_digest(Path(installation.folder), work / "recipe", installation.digest) != installation.digest:
                 raise RecipeError(
                     f"the files in {installation.folder} changed after they were approved: "
                     "restore them with `bflnode recipe add`"

@@ -1,6 +1,10 @@
-"""The settings that a recipe lets tasks choose. Its hash covers their bounds, so one approval covers a sweep."""
+"""A recipe's bflnode.toml: its further files, and the settings that it lets tasks choose.
+
+Its hash covers their bounds, so one approval covers a sweep.
+"""
 
 import json
+import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -57,17 +61,28 @@ class Setting:
 
 def declared_settings(folder: Path) -> dict[str, Setting]:
     """A recipe's settings by name, without running its code; raises `RecipeError`."""
-    path = folder / SETTINGS_FILE
-    if not path.is_file():
-        return {}
+    return _read(folder / SETTINGS_FILE)[0]
+
+
+def named_files(folder: Path) -> tuple[str, ...]:
+    """The shell patterns of the files and folders that a recipe has besides its source; raises `RecipeError`."""
+    return _read(folder / SETTINGS_FILE)[1]
+
+
+def _read(path: Path) -> tuple[dict[str, Setting], tuple[str, ...]]:
+    if not os.path.isfile(path):  # noqa: PTH113 - never raises
+        return {}, ()
     try:
         if path.stat().st_size > MAX_FILE_BYTES:
             raise ValueError(f"has more than {MAX_FILE_BYTES >> 10} KiB: shorten it")
         document = parse_toml_text(decode(path.read_bytes()))
         tables = document.pop("settings", {})
+        files = document.pop("files", [])
+        if not isinstance(files, list) or not all(isinstance(name, str) and Path(name).parts for name in files):
+            raise ValueError('files must list paths inside the folder, such as files = ["vocabulary.txt", "base"]')
         if document or not isinstance(tables, dict) or len(tables) > MAX_SETTINGS:
-            raise ValueError(f"may only have up to {MAX_SETTINGS} tables such as [settings.lr]")
-        return {name: _setting(name, table) for name, table in tables.items()}
+            raise ValueError(f"may only have `files`, and up to {MAX_SETTINGS} tables such as [settings.lr]")
+        return {name: _setting(name, table) for name, table in tables.items()}, tuple(files)
     except OSError as error:
         raise RecipeError(f"cannot read {path}: {error.strerror}: check its permissions") from error
     except ValueError as error:

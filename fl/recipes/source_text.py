@@ -57,13 +57,13 @@ def review_warnings(name: str, content: bytes) -> list[str]:
     return found
 
 
-def encoding_warnings(folder: Path) -> Iterator[str]:
+def encoding_warnings(folder: Path, expected: str = "") -> Iterator[str]:
     """For a reviewer who has read a recipe in an editor: its Python files that declare another encoding than UTF-8.
 
     Raises:
         RecipeError: the folder is not a recipe.
     """
-    for name in recipe_files(folder):
+    for name in recipe_files(folder, expected):
         if name.endswith(".py") and (encoding := _other_encoding((folder / name).read_bytes())):
             yield (
                 f"{name!r} declares the encoding {encoding}, so Python may run code that an editor hides: ask its "

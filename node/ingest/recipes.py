@@ -27,7 +27,15 @@ from bflnode.fl.data.manifest import ID_DIGITS, RECIPE_PREFIX, recipe_architectu
 from bflnode.fl.data.recipe_settings import Values
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.declaration import logged_alerts
-from bflnode.fl.recipes.folder import hash_mismatch, is_flower, recipe_digest, recipe_name
+from bflnode.fl.recipes.folder import (
+    hash_mismatch,
+    is_flower,
+    is_source,
+    recipe_digest,
+    recipe_files,
+    recipe_name,
+    unselected_files,
+)
 from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeError, Sandbox
 from bflnode.fl.recipes.learner import build_model, count_samples, stop_processes, trial
 from bflnode.fl.recipes.own_model import class_counts
@@ -176,16 +184,19 @@ class RecipeStore:
             RecipeError: the folder is not the expected recipe, the sandbox is not available, or counting failed.
         """
         python = interpreter(python) if python else ""
+        is_installed = folder.resolve().is_relative_to(self._root.resolve())
         inputs = {name: recipe_input(self.dataset_file(name)) for name in datasets}
         with disk_errors(self._root, "adding a recipe"):
             make_private_folder(self._root)
             with tempfile.TemporaryDirectory(dir=self._root, prefix=".adding-") as staging:
                 code = Path(staging) / "code"
-                digest = recipe_digest(folder, code)
+                digest = recipe_digest(folder, code, folder.resolve().parent.name if is_installed else expected)
                 if not digest.startswith(expected):
                     raise RecipeError(
                         f"{folder} has the hash {digest}, not {expected}: {hash_mismatch(code, expected)}"
                     )
+                if not unselected_files(code):  # such an old recipe is never passed on
+                    self.require_no_dataset(folder)
                 declared_settings(folder)  # a faulty declaration would fail every task
                 earlier = _with_sandbox(self._earlier(recipe_name(folder), digest), sandbox, readable)
                 python, node_config = python or earlier.python, {**earlier.node_config, **(node_config or {})}
@@ -201,7 +212,7 @@ class RecipeStore:
                         if name:
                             counts[name] = samples or self._count(installation, name)
                 approval = Approval(
-                    name=earlier.name if folder.resolve().is_relative_to(self._root.resolve()) else recipe_name(folder),
+                    name=earlier.name if is_installed else recipe_name(folder),
                     digest=digest,
                     python=python,
                     datasets={**earlier.datasets, **counts},
@@ -240,6 +251,18 @@ class RecipeStore:
         sandbox = home_sandbox(self._home, approval.readable)
         require_sandbox(sandbox)
         return sandbox
+
+    def require_no_dataset(self, folder: Path) -> None:
+        """Raise `RecipeError` if a recipe has files of a registered dataset. Its source may lie in one."""
+        root = folder.resolve()
+        names = recipe_files(folder)
+        for dataset in (Path(path).resolve() for path in home_sandbox(self._home).datasets):
+            for name in names:
+                if (root / name).is_relative_to(dataset) and not (root.is_relative_to(dataset) and is_source(name)):
+                    raise RecipeError(
+                        f"{folder / name} belongs to a registered dataset, and the recipe would pass it on: move the "
+                        f"dataset out of {folder}, or list it in .gitignore and not under `files`"
+                    )
 
     def approvals(self) -> list[Approval]:
         """All approved recipes, by name."""

@@ -214,7 +214,8 @@ def _download(encoder: EncoderSpec) -> list[Risk]:
 
 def _require_hash(task: TaskView, folder: Path) -> str:
     """The hash of a folder that has the task's code; raises `RecipeError` for any other."""
-    digest, expected = recipe_digest(folder), task.specification.architecture.removeprefix(RECIPE_PREFIX)
+    expected = task.specification.architecture.removeprefix(RECIPE_PREFIX)
+    digest = recipe_digest(folder, expected=expected)
     if not digest.startswith(expected):
         raise RecipeError(
             f"{folder} has the hash {digest[:12]}, not the task's {expected[:12]}: {hash_mismatch(folder, expected)}"

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from bflnode.consensus.chain.task import is_dropped
 from bflnode.consensus.chain.transaction import TaskAbstain
+from bflnode.fl.data.manifest import RECIPE_PREFIX
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.frozen_names import consent_text, declared_names
 from bflnode.fl.recipes.installation import RecipeError
@@ -283,7 +284,7 @@ def recipe_warnings(home: Home, task: TaskView, folder: Path | None = None) -> I
         if entries := declared_names(code / "recipe.py"):
             yield consent_text(entries)
         with suppress(RecipeError):  # the gate refuses a missing or damaged copy
-            yield from encoding_warnings(code)
+            yield from encoding_warnings(code, task.specification.architecture.removeprefix(RECIPE_PREFIX))
 
 
 def reject_task(

@@ -157,6 +157,7 @@ def recipe_check(
     """
     from bflnode.fl.data.recipe_settings import values_text
     from bflnode.fl.recipes.check import check_recipe
+    from bflnode.fl.recipes.folder import file_list, recipe_files
     from bflnode.fl.recipes.learner import RecipeConfig
     from bflnode.fl.support.devices import current_device_setting
     from bflnode.node.actions.datasets import preparation_of
@@ -186,6 +187,7 @@ def recipe_check(
     lines = [
         ("recipe", report.name),
         ("hash", report.digest),
+        ("files", file_list(recipe_files(folder))),
         ("sandbox", plain.sandbox is not None),
         ("model", f"{report.parameters:,} values in {report.tensors} tensors"),
         *_module_facts(report.module),
@@ -270,7 +272,7 @@ def recipe_add(
         for name in datasets:
             store.dataset_file(name)
             _require_no_privacy(home, name)
-        for warning in encoding_warnings(folder):
+        for warning in encoding_warnings(folder, hex_digits(expected or "")):
             notify(f"warning: {warning}.")
         is_native = (folder / "recipe.py").is_file()
         unset = [name for name, one in declared_settings(folder).items() if one.default is None]
@@ -485,12 +487,12 @@ def _require_no_privacy(home: "Home", name: str) -> None:
 
 
 def _approval_json(store: "RecipeStore", approval: "Approval") -> dict[str, Any]:
-    from bflnode.fl.recipes.folder import recipe_digest
+    from bflnode.fl.recipes.folder import stored_digest
     from bflnode.fl.recipes.installation import RecipeError
 
     place, is_intact = store.place(approval.architecture_id), False
     with suppress(RecipeError):
-        is_intact = recipe_digest(place / "code") == approval.digest
+        is_intact = stored_digest(place / "code") == approval.digest
     paths = {"folder": str(place / "code"), "logs": str(place / "logs")}
     about = {
         "architecture": approval.architecture_id,

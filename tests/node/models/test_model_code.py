@@ -84,6 +84,7 @@ def approving_home(name="mine", factor=2, extra=b"\xff\x00"):
     (folder / "recipe.py").write_text(RECIPE.format(mark=str(Path("ran").absolute())))
     (folder / "parts.py").write_text(PARTS.format(factor=factor))
     (folder / "extra.bin").write_bytes(extra)
+    (folder / "bflnode.toml").write_text("files = ['extra.bin']")
     spec = replace(tiny_spec(folder, features=4, classes=1), loop=ModuleSpec(loads_data=True, scores=2))
     manifest = TaskManifest(recipe=spec)
     chain = published(manifest, spec.architecture_id, WEIGHTS)

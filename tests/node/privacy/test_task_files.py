@@ -209,6 +209,7 @@ def check_image_files(home, other):
     assert dry_run(home, "probe=other.npz")["obstacle"] == dry_run(home, "probe=digits")["obstacle"] == ""
 
     shutil.copy("bare-local.st", tiny_recipe(Path("code")) / "backbone.safetensors")
+    Path("code/bflnode.toml").write_text("files = ['backbone.safetensors']")
     Path("task.toml").write_text('name = "next"\nrounds = 1\nreward = 0.001\nrecipe = "code"\n')
     assert "the model in backbone.safetensors is a local-only model" in dry_run(home)["obstacle"]
 

@@ -2,17 +2,21 @@
 
 This holds in the test process and in every node, worker and program of the fork server. A recipe still gets a new
 interpreter in the sandbox, with another Python, and if it does not mention torch.
+
+So that this applies to them, testnets, experiments and drafts use no sandbox here unless they ask for it.
 """
 
 import subprocess
 from types import SimpleNamespace
 
 from bflnode.fl.recipes import process
+from bflnode.node.ingest import recipe_sandbox
 from tests.ready_python import REAL_PYTHON, RECIPE_IMPORTS, ready_python
 
 
 def fork_recipes():
     """Apply this to the present process and its forks."""
+    recipe_sandbox.IS_DEFAULT = False
     process.subprocess = SimpleNamespace(**vars(subprocess) | {"Popen": _start_supervisor})
 
 

@@ -138,8 +138,13 @@ class RecipeProcess:
         return self._supervisor.returncode
 
 
+def inherited_variables() -> dict[str, str]:
+    """The part of this process's environment that a recipe may see."""
+    return {name: value for name, value in os.environ.items() if _INHERITED.fullmatch(name)}
+
+
 def _environment(installation: Installation, config: RecipeConfig) -> dict[str, str]:
-    variables = {name: value for name, value in os.environ.items() if _INHERITED.fullmatch(name)}
+    variables = inherited_variables()
     variables |= dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"), str(config.threads))
     if config.device == "cpu":
         variables["CUDA_VISIBLE_DEVICES"] = ""  # Flower apps choose their device themselves

@@ -9,7 +9,7 @@ import re
 import shlex
 import shutil
 import subprocess
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum
 from functools import cache
@@ -56,7 +56,10 @@ _NAMED_THREADS = 1024
 _SHOWN_LINKS = 3
 """Links that a refusal names."""
 
-_WAY_OUT = "To trust a recipe with the node's rights instead, give `recipe add` or `recipe check` --no-sandbox"
+_WAY_OUT = (
+    "To trust a recipe with your rights instead, give --no-sandbox to this command or to `recipe add`; start_testnet "
+    'takes config={"training": {"sandbox": False}}'
+)
 
 
 class _Mount(Enum):
@@ -83,6 +86,7 @@ def sandboxed_python(
     state: Path,
     data: Path | None,
     has_gpu: bool,
+    outputs: Sequence[Path] = (),
 ) -> list[str]:
     """The command that starts an interpreter in the sandbox; its arguments follow.
 
@@ -94,6 +98,7 @@ def sandboxed_python(
         state: the other writable folder.
         data: the dataset's file or folder, which is read-only.
         has_gpu: whether the machine's GPUs are available.
+        outputs: further writable folders.
 
     Raises:
         RecipeError: as `require_sandbox`, the interpreter does not start, or a link in the data leads out of view.
@@ -115,10 +120,13 @@ def sandboxed_python(
         **own_data,
         **_mounts(map(Path, sandbox.hidden), _Mount.EMPTY),
         **_mounts(token_paths(named, variables), _Mount.EMPTY),
-        **_mounts([work, state], _Mount.WRITE),
+        **_mounts([work, state, *outputs], _Mount.WRITE),
     }
     links = [link for path in dataset for link in _readable_links(_real(path), mounts)]
-    options = [*_file_options(mounts, [*readable, *dataset, *links, work, state]), *_proc_options(_bubblewrap())]
+    options = [
+        *_file_options(mounts, [*readable, *dataset, *links, work, state, *outputs]),
+        *_proc_options(_bubblewrap()),
+    ]
     if (home := variables.get("HOME")) and _enclosing(_real(home), mounts) not in _BINDS:
         options += ["--dir", str(_real(home))]
     for name, value in hub_variables(named, variables).items():

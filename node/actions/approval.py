@@ -106,7 +106,7 @@ def _installed_code(plan: ApprovalPlan, notify: Callable[[str], None]) -> Iterat
     """Approve the task's code as `recipe add` does, and take that back unless the block completes."""
     prepared, folder = plan.prepared, plan.request.code
     assert folder is not None, "the caller has asked for the folder"
-    recipes = RecipeStore.for_task(prepared.gate.store.home, prepared.task.requester)
+    recipes = RecipeStore(prepared.gate.store.home)
     architecture = prepared.task.specification.architecture
     earlier = next((one for one in recipes.approvals() if one.architecture_id == architecture), None)
     has_defaults = all(one.default is not None for one in declared_settings(folder).values())

@@ -1,7 +1,7 @@
 """The sandbox of a home: which files no recipe may see, and which ones a recipe still needs."""
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -13,11 +13,15 @@ from bflnode.fl.recipes.hub_cache import cached_model, model_paths
 from bflnode.fl.recipes.installation import RecipeError, Sandbox
 from bflnode.fl.recipes.runner.channel import MISSING_PREFIX
 from bflnode.fl.recipes.sandbox import require_sandbox
+from bflnode.node.config.default_home import DEFAULT_HOME
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import load_configuration, shard_path
 from bflnode.storage.durable import matching_paths
 
 from .datasets import SUFFIX, summary
+
+IS_DEFAULT = True
+"""Whether a recipe runs in the sandbox if neither an option nor a home's setting decides."""
 
 _SECRET_VARIABLES = ("BFLNODE_PASSPHRASE_FILE", "BFLNODE_RPC_TOKEN_FILE", "CREDENTIALS_DIRECTORY")
 
@@ -54,6 +58,19 @@ def _may_be_read(path: str, sandbox: Sandbox) -> bool:
     except ValueError:  # a `RecipeError`, or a name that is no path
         return False
     return True
+
+
+def uses_sandbox(choice: bool | None = None, readable: Sequence[object] = ()) -> bool:
+    """Whether a command without a home uses the sandbox, given its options; raises `RecipeError` if they conflict."""
+    if choice is False and readable:
+        raise RecipeError("--sandbox-read needs the sandbox: leave out --no-sandbox")
+    return IS_DEFAULT or bool(readable) if choice is None else choice
+
+
+def homeless_sandbox(readable: Iterable[Path]) -> Sandbox:
+    """The sandbox of an experiment or a draft. It hides the user's home of bflnode, also inside a readable folder."""
+    secrets = (DEFAULT_HOME, *map(os.environ.get, ("BFLNODE_HOME", *_SECRET_VARIABLES)))
+    return Sandbox(_absolute(readable), _absolute(Path(os.path.expanduser(name)) for name in secrets if name))  # noqa: PTH111 - never raises
 
 
 def home_sandbox(home: Home, readable: Iterable[str] = ()) -> Sandbox:

@@ -17,7 +17,7 @@ from contextvars import ContextVar
 from dataclasses import replace
 from pathlib import Path
 from time import monotonic
-from typing import Self, TypeVar
+from typing import TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
@@ -48,13 +48,13 @@ from bflnode.fl.tensors.sketch import OTHER_FROZEN_WEIGHTS
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration, shard_path
-from bflnode.node.config.testnet_file import owner_homes
+from bflnode.node.config.testnet_file import is_trusted_draft
 from bflnode.node.support.private_files import make_private_folder
 from bflnode.storage.durable import is_present, matching_paths, sync_folder, sync_tree, write_durably
 from bflnode.storage.errors import disk_errors
 
 from .datasets import SUFFIX, recipe_input, summary
-from .recipe_sandbox import ModelBuildError, home_sandbox
+from .recipe_sandbox import ModelBuildError, home_sandbox, uses_sandbox
 
 NodeConfig = Mapping[str, bool | int | float | str]
 
@@ -127,20 +127,9 @@ class Approval(BaseModel):
 class RecipeStore:
     """The recipes of one home. Methods raise `DatasetError`, and `StorageError` if the disk fails."""
 
-    def __init__(self, home: Home, *, is_trusted: bool = False) -> None:
+    def __init__(self, home: Home) -> None:
         self._home = home
         self._root = home.root.absolute() / "data" / "recipes"
-        self._is_trusted = is_trusted
-
-    @classmethod
-    def for_task(cls, home: Home, requester: AccountId | None = None) -> Self:
-        """The store for the new code of a task, by default of this home's own task.
-
-        In a reachable testnet, `training.sandbox` is for the code of guests, so the host's tasks do without it.
-        """
-        return cls(
-            home, is_trusted=any(requester is None or one.load_account() == requester for one in owner_homes(home))
-        )
 
     def add(
         self,
@@ -198,7 +187,7 @@ class RecipeStore:
                 if not unselected_files(code):  # such an old recipe is never passed on
                     self.require_no_dataset(folder)
                 declared_settings(folder)  # a faulty declaration would fail every task
-                earlier = _with_sandbox(self._earlier(recipe_name(folder), digest), sandbox, readable)
+                earlier = _with_sandbox(self._earlier(folder, digest), sandbox, readable)
                 python, node_config = python or earlier.python, {**earlier.node_config, **(node_config or {})}
                 accounts = earlier.requesters if requesters is None else map(account_text, requesters)
                 confined = self.sandbox(earlier)
@@ -240,7 +229,7 @@ class RecipeStore:
         The interpreter may be a wrapper that confines the code. Raises `RecipeError`.
         """
         with _shared_trial(folder, python, node_config) as plain:
-            earlier = self._earlier(recipe_name(folder), plain.digest)
+            earlier = self._earlier(folder, plain.digest)
             chosen = _with_sandbox(earlier, sandbox, readable)
             yield replace(plain, python=plain.python or earlier.python, sandbox=self.sandbox(chosen))
 
@@ -426,16 +415,22 @@ class RecipeStore:
         elif path.exists():
             self.remove(architecture_id)
 
-    def _earlier(self, name: str, digest: str) -> Approval:
+    def _earlier(self, folder: Path, digest: str) -> Approval:
         """The approval of these files, or else one without uses that has the restrictions for new code.
 
         The author chooses the name. So a known name never lifts `training.sandbox`, and an unknown one, which may be a
-        renamed version, gets the sandbox if any recipe has it.
+        renamed version, gets the sandbox if any recipe has it. A testnet's captured code needs it only for the paths
+        that an earlier version could read.
         """
         if is_present(self.place(recipe_architecture(digest)) / _APPROVAL):
             return self._approval(recipe_architecture(digest))
+        name = recipe_name(folder)
         versions = self.earlier_versions(name, digest)[:1]
-        is_inherited = any(one.sandbox for one in versions or self.approvals())
+        if is_trusted_draft(self._home, folder):
+            sandbox = any(one.readable for one in versions)
+        else:
+            is_inherited = any(one.sandbox for one in versions or self.approvals())
+            sandbox = is_inherited or load_configuration(self._home).training.sandbox
         return Approval(
             name=name,
             digest=digest,
@@ -444,7 +439,7 @@ class RecipeStore:
             requesters=versions[0].requesters if versions else (),
             validates=False,
             node_config={},
-            sandbox=is_inherited or (load_configuration(self._home).training.sandbox and not self._is_trusted),
+            sandbox=sandbox,
             readable=versions[0].readable if versions else (),
         )
 
@@ -495,9 +490,7 @@ class RecipeStore:
 
 def _with_sandbox(approval: Approval, sandbox: bool | None, readable: Sequence[Path]) -> Approval:
     """An approval with the owner's choices, where there are any."""
-    if sandbox is False:
-        if readable:
-            raise RecipeError("--sandbox-read needs the sandbox: leave out --no-sandbox")
+    if sandbox is not None and not uses_sandbox(sandbox, readable):
         return approval.model_copy(update={"sandbox": False, "readable": ()})
     paths = tuple(str(path.absolute()) for path in readable) or approval.readable
     return approval.model_copy(update={"sandbox": bool(sandbox or paths or approval.sandbox), "readable": paths})

@@ -13,7 +13,7 @@ from bflnode.fl.data.manifest import RECIPE_PREFIX, EncoderSpec
 from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.encoders.checkpoint import EncoderError
 from bflnode.fl.encoders.store import REPOSITORY, installed_checkpoint
-from bflnode.fl.recipes.folder import hash_mismatch, recipe_digest, recipe_name
+from bflnode.fl.recipes.folder import hash_mismatch, recipe_digest
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.recipes.process import interpreter
 from bflnode.fl.recipes.settings import declared_settings, resolve_settings, settings_summary
@@ -251,8 +251,8 @@ def _unused_environment(gate: Gate, task: TaskView, request: ApprovalRequest) ->
 
 def _code_details(gate: Gate, task: TaskView, folder: Path, request: ApprovalRequest) -> tuple[str, ...]:
     """Check a folder against the task without running it, and describe the approval that it would get."""
-    recipes, model = RecipeStore.for_task(gate.store.home, task.requester), manifest_model(gate.store.home, task)
-    approval = recipes._earlier(recipe_name(folder), _require_hash(task, folder))
+    recipes, model = RecipeStore(gate.store.home), manifest_model(gate.store.home, task)
+    approval = recipes._earlier(folder, _require_hash(task, folder))
     python = request.python or approval.python
     approval = approval.model_copy(update={"sandbox": approval.sandbox or request.sandbox, "python": python})
     if approval.requesters and not task.is_founding and account_text(task.requester) not in approval.requesters:

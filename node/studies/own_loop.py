@@ -88,7 +88,7 @@ def _try(home: Home, draft: Draft, site: RecipeSite, report: Report) -> LoopTria
     report("Trying one round of `train` before the task is published; this can take minutes.")
     initial = next(one for one in draft.files if manifest_of([one]).id == draft.body.specification.initial_model)
     with (
-        RecipeStore.for_task(home).trial(Path(settings.recipe), readable=site.readable) as installation,
+        RecipeStore(home).trial(Path(settings.recipe), readable=site.readable) as installation,
         check_device(installation) as device,
     ):
         config = RecipeConfig(**settings.training.model_dump(), rounds=settings.rounds, device=device)

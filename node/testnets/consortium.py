@@ -2,6 +2,7 @@
 
 import secrets
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -54,6 +55,8 @@ def make_consortium(
     """
     validators = min(len(datasets), MAX_VALIDATORS)
     options = TestnetOptions(validators=validators, clients=len(datasets) - validators)
+    if isinstance(training := config.get("training"), Mapping) and "sandbox" in training:
+        options = replace(options, sandbox=bool(training["sandbox"]), confines_drafts=bool(training["sandbox"]))
     testnet = Testnet(directory, options, tuple(datasets))
     warn_of_memory(options.nodes)
     try:
@@ -65,7 +68,7 @@ def make_consortium(
             for home, dataset in zip(homes, datasets.values(), strict=True):
                 own_ports = next(ports), next(ports)
                 initialise_settings(home, node_settings(home, own_ports, options))
-                change_settings(home, {"training": {"epsilon": 0, "sandbox": False}})
+                change_settings(home, {"training": {"epsilon": 0, "sandbox": options.sandbox}})
                 change_settings(home, config)
                 load_configuration(home)
                 stored = store_dataset(DatasetStore(home), genesis_context(home, genesis), FIRST, dataset)

@@ -22,6 +22,7 @@ from bflnode.fl.recipes.process import interpreter
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.ingest.datasets import summary
+from bflnode.node.ingest.recipe_sandbox import uses_sandbox
 from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.support.wait_notices import Notify
 from bflnode.node.task_model import model_of
@@ -45,10 +46,19 @@ def with_model_settings(options: TestnetOptions) -> TestnetOptions:
         raise TaskSettingsError("--python is the interpreter of a recipe: give --recipe, or leave it out")
     if options.node_config and not options.recipe:
         raise TaskSettingsError("--node-config is a setting of a recipe: give --recipe, or leave it out")
+    if options.readable and not options.recipe:
+        raise TaskSettingsError("--sandbox-read is for a recipe: give --recipe, or leave it out")
     named = {key: value for key in ("encoder", "recipe") if (value := getattr(options, key))}
     with recipe_errors():
+        uses_sandbox(options.sandbox, options.readable)  # refuses a conflict
         python = options.python and interpreter(options.python)  # `testnet add` may run in another directory
     return replace(options, python=python, agreed={**options.agreed, **with_absolute_paths(named, Path())})
+
+
+def recipe_site(options: TestnetOptions) -> RecipeSite:
+    """Where a new testnet's recipe describes itself, before there is a home."""
+    readable = tuple(map(Path, options.readable))
+    return RecipeSite(options.python, node_config=options.node_config, sandbox=options.sandbox, readable=readable)
 
 
 def require_approval(options: TestnetOptions, settings: Mapping[str, Any]) -> None:
@@ -102,7 +112,7 @@ def start_with_dataset(
     """Run the recipe with one node's dataset, which some clients read before they build their model; logs the notes."""
     with dataset_path(data) as path:
         notify = partial(_log.warning, "%s", extra={"is_progress": True})  # shown, but not kept as a note on the data
-        start = start_recipe(settings, Path(), RecipeSite(options.python, path, options.node_config, notify=notify))
+        start = start_recipe(settings, Path(), replace(recipe_site(options), data=path, notify=notify))
     declared = declared_settings(start.declaration, settings, flag_spelling, is_given)
     for text in (*start.warnings, *declared.notes):
         _log.warning("%s", text)
@@ -136,7 +146,8 @@ def approve_recipe(
             validates=True,
             node_config={"partition-id": partition, "num-partitions": partitions, **options.node_config},
             expected=recipe.digest,
-            sandbox=False if options.address else None,  # there, `training.sandbox` is for the code of guests
+            sandbox=options.sandbox,
+            readable=recipe_site(options).readable,
         )
     if partition == 0 and recipe.loop is not None:
         _warn_of_other_shape(home, recipe.loop)

@@ -22,6 +22,7 @@ from bflnode.node.cli.console.options import (
     require_terminal,
 )
 from bflnode.node.cli.console.output import emit, facts, printable, reading_bar, table
+from bflnode.node.cli.console.sandbox_options import sandbox_options
 from bflnode.node.cli.console.spellings import RenamedOption
 from bflnode.node.cli.datasets.approval import approval_facts, approval_json, approval_option
 from bflnode.node.config.default_home import DEFAULT_TESTNET
@@ -41,8 +42,15 @@ FILE = OwnPath()
 
 INITIAL_FILE = "initial.safetensors"
 
+_FOR_RECIPE = {
+    "python": "--python",
+    "node_config": "--node-config",
+    "sandbox": "--[no-]sandbox",
+    "readable": "--sandbox-read",
+}
+
 _FOR_FILES = frozenset(
-    {"output", "force", "draft", "founders", "analysis", "encoder", "recipe", "python", "node_config", "is_continued"}
+    {"output", "force", "draft", "founders", "analysis", "encoder", "recipe", *_FOR_RECIPE, "is_continued"}
 )
 """The options that have no meaning with --name."""
 
@@ -106,6 +114,7 @@ _FOR_FILES = frozenset(
 )
 @click.option("--python", metavar="PATH", help="Interpreter that runs --recipe; default: bflnode's.")
 @node_config_option
+@sandbox_options
 @continue_options
 @json_option
 def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json: bool, **given: Any) -> None:
@@ -134,9 +143,9 @@ def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json
         found_continued([network, *members] if network else [], output, as_json, given)
         return
     model = {key: str(given[key]) for key in ("encoder", "text", "target", "recipe") if given.get(key)}
-    for option in ("python", "node_config"):
-        if given.get(option) and "recipe" not in model:
-            raise click.UsageError(f"--{option.replace('_', '-')} is for --recipe.")
+    for name, option in _FOR_RECIPE.items():
+        if name in typed and "recipe" not in model:
+            raise click.UsageError(f"{option} is for --recipe.")
     if given.get("analysis") and (model.keys() - {"target"} or not (given["draft"] or "").endswith(".toml")):
         raise click.UsageError("--analysis is for --draft with a table schema, such as --draft=schema.toml.")
     if given["draft"] is not None:
@@ -245,11 +254,12 @@ def _model_settings(
     from dataclasses import replace
 
     from bflnode.node.ingest.datasets import kind_and_place
+    from bflnode.node.ingest.recipe_sandbox import uses_sandbox
     from bflnode.node.membership.founding.sites import model_settings
     from bflnode.node.tasks.builder import TaskSettingsError
     from bflnode.node.tasks.declared import declared_settings
     from bflnode.node.tasks.inputs import drafted_intensity, load_options, open_dataset
-    from bflnode.node.tasks.recipe_task import RecipeSite, described_model, start_recipe
+    from bflnode.node.tasks.recipe_task import RecipeSite, described_model, recipe_errors, start_recipe
     from bflnode.node.testnets.task import flag_spelling
     from bflnode.storage.durable import write_durably
 
@@ -260,7 +270,11 @@ def _model_settings(
             records, _ = open_dataset(kind, path, options)
         return {**model, "classes": records.train.class_names, **drafted_intensity([records])}
     require_free(Path(INITIAL_FILE), given["force"])
-    start = start_recipe(settings, Path(), RecipeSite(given.get("python"), path, given.get("node_config") or {}))
+    readable = given.get("readable", ())
+    with recipe_errors():
+        sandbox = uses_sandbox(given.get("sandbox"), readable)
+    site = RecipeSite(given.get("python"), path, given.get("node_config") or {}, sandbox=sandbox, readable=readable)
+    start = start_recipe(settings, Path(), site)
     settings = settings.model_copy(update={"participants": sites})
     try:
         declared = declared_settings(start.declaration, settings)

@@ -19,6 +19,7 @@ from bflnode.node.cli.console.node_config import parse_node_config
 from bflnode.node.cli.console.option_groups import OptionGroups
 from bflnode.node.cli.console.options import FiniteRange, OwnPath
 from bflnode.node.cli.console.recipe_settings import parse_assignment
+from bflnode.node.cli.console.sandbox_options import READABLE_HELP, SANDBOX_HELP
 from bflnode.node.cli.console.spellings import RenamedOption
 from bflnode.node.cli.datasets.tables import EVENT_HELP, REFERENCE_HELP
 from bflnode.node.config.home import HomeError
@@ -304,7 +305,7 @@ def _encoder_option() -> click.Option:
 
 def _model_options() -> list[click.Option]:
     recipe = (
-        "Folder with your PyTorch code, Flower app or NVFlare job. Every node approves it and runs it as your user. "
+        "Folder with your PyTorch code, Flower app or NVFlare job. Every node approves it and runs it. "
         "Aggregation defaults to FedAvg (paa with one cluster) if the code has its own training loop, and to "
         "prior-rows if it only defines build_model."
     )
@@ -321,6 +322,8 @@ def _model_options() -> list[click.Option]:
             metavar="KEY=VALUE",
             callback=parse_node_config,
         ),
+        _option("--sandbox/--no-sandbox", "sandbox", None, SANDBOX_HELP, default=None),
+        _option("--sandbox-read", "readable", OwnPath(exists=True), READABLE_HELP, multiple=True, metavar="PATH"),
     ]
 
 
@@ -467,6 +470,9 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
         for name, value in values.items()
         if context.get_parameter_source(name) is not ParameterSource.DEFAULT and value != ""
     }
+    if "readable" in given:
+        given["readable"] = [str(path.absolute()) for path in given["readable"]]
+        given.setdefault("sandbox", True)
     if wants_demo := given.pop("demo", False):
         _refuse_misplaced(given, "demo")
     if "dataset_path" in given and not given.keys() & {"dataset", "sites"}:

@@ -13,6 +13,7 @@ import click
 from bflnode.node.cli.console.event_files import event_files, tensorboard_option
 from bflnode.node.cli.console.options import INTERRUPTED, CommandError, OwnPath, examples, json_option
 from bflnode.node.cli.console.output import emit, printable, reading_bar, table, terminal_width
+from bflnode.node.cli.console.sandbox_options import sandbox_options
 from bflnode.node.cli.console.terminal import unfiltered
 from bflnode.node.support.formatting import duration, percent, short
 
@@ -54,7 +55,7 @@ def _worker_options(function: Function) -> Function:
         metavar="ADDRESS",
         help="Train on a Ray cluster: its address, `auto`, or `local` for one on this machine.",
     )
-    return jobs(ray(tensorboard_option(json_option(function))))
+    return jobs(ray(sandbox_options(tensorboard_option(json_option(function)))))
 
 
 _directory = click.argument("directory", metavar="DIR", type=OwnPath())
@@ -89,10 +90,11 @@ def run(
     tensorboard: Path | None,
     recipe: Path | None = None,
     python: str = "",
+    **confinement: Any,
 ) -> None:
     """Run the experiment that FILE describes.
 
-    Results do not depend on --jobs or --ray. The code that FILE names in `rules` or `recipe` runs without a sandbox.
+    Results do not depend on --jobs or --ray. A recipe runs in the sandbox, but the code in `rules` has your rights.
     """
     from bflnode.node.experiments.file import read_experiment
     from bflnode.node.experiments.run import check_new_experiment
@@ -104,17 +106,17 @@ def run(
     described, content = read_experiment(file, overrides)
     check_new_experiment(described, file.parent)
     folder = make_folder(directory or Path(described.name), file, described, content)
-    _play(folder, jobs, ray_address, as_json, tensorboard)
+    _start(folder, jobs, ray_address, as_json, tensorboard, **confinement)
 
 
 @experiment.command(epilog=examples("bflnode experiment resume digits", "bflnode experiment resume digits --jobs 4"))
 @_directory
 @_worker_options
-def resume(directory: Path, jobs: int, ray_address: str | None, as_json: bool, tensorboard: Path | None) -> None:
+def resume(directory: Path, **options: Any) -> None:
     """Resume a stopped experiment after its last learning round."""
     from bflnode.node.experiments.store import open_folder
 
-    _play(open_folder(directory), jobs, ray_address, as_json, tensorboard)
+    _start(open_folder(directory), **options)
 
 
 @experiment.command("list", epilog=examples("bflnode experiment list", "bflnode experiment list results --json"))
@@ -168,6 +170,40 @@ def _show_report(answer: Any) -> None:
     for kind, key in (("LaTeX tables", "latex_tables"), ("PDF figures", "pdf_plots")):
         for pattern in dict.fromkeys(path.with_stem("*") for path in map(Path, answer[key])):
             click.echo(f"{kind}: {pattern}", err=True)
+
+
+def _start(
+    folder: "ExperimentFolder",
+    jobs: int,
+    ray_address: str | None,
+    as_json: bool,
+    tensorboard: Path | None,
+    *,
+    sandbox: bool | None = None,
+    readable: tuple[Path, ...] = (),
+) -> None:
+    """Play an experiment in this process, or in the sandbox if it has a recipe."""
+    from bflnode.fl.recipes.installation import RecipeError
+    from bflnode.node.ingest.recipe_sandbox import uses_sandbox
+
+    has_recipe = bool(folder.experiment.recipe)
+    if (sandbox or readable) and not has_recipe:
+        raise click.UsageError("the sandbox is for an experiment with a recipe: omit --sandbox and --sandbox-read.")
+    try:
+        if not (has_recipe and uses_sandbox(sandbox, readable)):
+            _play(folder, jobs, ray_address, as_json, tensorboard)
+            return
+        from .experiment_sandbox import resume_in_sandbox
+
+        values = {"--jobs": jobs, "--ray": ray_address, "--tensorboard": tensorboard}
+        options = [f"{option}={value}" for option, value in values.items() if value] + (["--json"] if as_json else [])
+        status = resume_in_sandbox(folder, options, readable, tensorboard)
+    except RecipeError as error:
+        raise CommandError(printable(error)) from error
+    if status:
+        hint = "--sandbox-read PATH lets it read further files, also in `experiment resume`"
+        click.echo(f"The experiment ran in the sandbox, without a network: {hint}.", err=True)
+        click.get_current_context().exit(status if status > 0 else 128 - status)
 
 
 def _play(

@@ -62,7 +62,7 @@ def compare_with_live(
     file = folder / "recipe.py"
     with (
         long_step(report, "running the recipe on that batch, as a site would"),
-        RecipeStore.for_task(home).trial(folder, readable=readable) as installation,
+        RecipeStore(home).trial(folder, readable=readable) as installation,
         check_device(installation) as device,
     ):
         try:

@@ -135,11 +135,10 @@ def test_a_testnet_of_the_users_data_has_no_public_queries():
     assert (safeguards(home), load_configuration(home).rpc.public_queries) == (("automatic", False, False), False)
 
 
-def test_a_reachable_testnets_host_needs_the_sandbox_only_for_the_code_of_guests():
+def test_a_reachable_testnets_host_needs_the_sandbox_for_all_but_its_captured_code():
     home = first_home("reachable")
-    stores = [RecipeStore.for_task(home, requester) for requester in (None, home.load_account(), bytes(32))]
-    modes = [store._earlier("new", "0" * 64).sandbox for store in (*stores, RecipeStore(home))]
-    assert modes == [False, False, True, True]
+    folders = (home.drafts / "0" / "new", Path("new"))
+    assert [RecipeStore(home)._earlier(folder, "0" * 64).sandbox for folder in folders] == [False, True]
 
 
 @pytest.mark.parametrize(("name", "is_upgraded"), [("shard", False), ("renamed", True)])

@@ -42,6 +42,7 @@ def prepare_testnet(folder: Path, environment: Path, sites: int, rounds: int, se
         control=False,
         recipe=str(folder / "app"),
         python=str(environment),
+        sandbox=False,  # the app logs its calls outside, and NVFlare runs it unconfined too
         agreed=nest({"wait_for_all": True, "clusters": 1, "weighting": "samples", **settings}),
     )
     return make_testnet(folder / "net", options)

@@ -1,13 +1,13 @@
-"""The benchmark's NVFlare job. `nvflare_deployment.py` copies it, and adds settings.json."""
+"""The benchmark's NVFlare job. `nvflare_deployment.py` copies it, and adds settings.toml."""
 
-import json
 import sys
+import tomllib
 from pathlib import Path
 
 from nvflare.app_opt.pt.recipes.fedavg import FedAvgRecipe
 from nvflare.recipe import ProdEnv
 
-settings = json.loads(Path("settings.json").read_text())
+settings = tomllib.loads(Path("settings.toml").read_text())
 recipe = FedAvgRecipe(
     name="timed",
     min_clients=settings["sites"],
@@ -17,7 +17,7 @@ recipe = FedAvgRecipe(
     train_args=f"{settings['model']} {settings['output']} {' '.join(settings['shards'])}",
 )
 recipe.add_server_file("models.py")
-if settings["interval_s"]:
+if settings.get("interval_s"):
     recipe.add_server_config({"server": {"task_request_interval": settings["interval_s"]}})
 if len(sys.argv) == 1:
     recipe.export("exported")

@@ -29,7 +29,8 @@ HOME = "/var/lib/bflnode/home"
 ENVIRONMENT = {"PATH": "/opt/bflnode/bin:/usr/sbin:/usr/bin", "BFLNODE_HOME": HOME}
 
 FOUND_WITH_RECIPE = """
-bflnode found --draft --recipe /srv/tiny --no-sandbox --founders north | sed -E 's/^rounds = [0-9]+/rounds = 2/' > network.toml
+bflnode found --draft --recipe /srv/tiny --no-sandbox --founders north |
+  sed -E 's/^rounds = [0-9]+/rounds = 2/' > network.toml
 bflnode init --network network.toml --name north --data folder:/srv/samples --address 127.0.0.1 --port 443
 bflnode found network.toml "$BFLNODE_HOME/north.member" -o genesis.json
 bflnode join genesis.json --yes

@@ -40,7 +40,7 @@ from .errors import disk_errors
 RECORD_SUFFIX, BLOBS, TEMPORARY = ".snapshot", "blobs", "temporary"
 
 PART_BYTES = MAX_BLOB_BYTES
-"""Parts are as large as possible, so that older peers can fetch every snapshot that they could before."""
+"""A part is one blob, so most snapshots have only one."""
 
 
 class SnapshotStore:

@@ -133,7 +133,7 @@ class PendingTask(TypedDict):
     """Why this site would add its full noise although the task offers shared noise, and how to change that."""
     on_chain: NotRequired[Disclosure]
     has_public_metrics: NotRequired[bool]
-    """For a training task, whether local metrics need no RPC token; only nodes up to 0.12.0 say yes."""
+    """For a training task, and always false: local metrics need the RPC token."""
     earlier_key_epsilon: NotRequired[float]
     """As in `PrivacyStatus`; `epsilon_after` includes it."""
 

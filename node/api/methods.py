@@ -212,7 +212,7 @@ class NodeApi(Protocol):
 
     def tasks(self, count: int | None = None) -> list[TaskLine]:
         """All tasks, or only the open ones and the last `count`."""
-        return self.call("tasks") if count is None else self.call("tasks", count=count)  # older nodes lack `count`
+        return self.call("tasks", count=count)
 
     def manifest(self, task: int | str = "") -> Manifest:
         """A task's manifest, which names its encoder or recipe."""
@@ -265,8 +265,7 @@ class NodeApi(Protocol):
 
         `start_baseline` starts a deferred baseline. `score_now` scores the federated models before the baseline ends.
         """
-        early = {"score_now": True} if score_now else {}
-        return self.call("pending_work", task=task, start_baseline=start_baseline, **early)
+        return self.call("pending_work", task=task, start_baseline=start_baseline, score_now=score_now)
 
     # Rewards
 

@@ -6,8 +6,8 @@ from typing import Any
 from .client import TIMEOUT_S, RpcClient, TokenSource
 from .errors import OutdatedNodeError
 
-OLDEST_NODE_VERSION = (0, 12)
-"""The first release whose responses have every key that this program reads."""
+OLDEST_NODE_VERSION = (0, 13)
+"""The last release, which is the oldest that this program is tested with."""
 
 
 class CheckedClient(RpcClient):

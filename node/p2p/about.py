@@ -6,7 +6,6 @@ both sides find out why it isn't.
 
 from dataclasses import fields
 
-from bflnode.consensus.chain.edition import FIRST_EDITION
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.codec.encoding import Value, encode
 from bflnode.consensus.codec.hashing import tagged_hash
@@ -19,8 +18,8 @@ DIGEST_BYTES = 8
 
 
 def oldest_protocol(edition: int) -> int:
-    """The oldest protocol with which a node can follow a chain of this edition: each edition takes one more."""
-    return OLDEST_PROTOCOL_VERSION + edition - FIRST_EDITION
+    """The oldest protocol with which a node can join a chain of this edition. Edition n came with protocol n + 1."""
+    return max(OLDEST_PROTOCOL_VERSION, edition + 1)
 
 
 def genesis_parts() -> tuple[str, ...]:

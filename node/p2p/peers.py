@@ -30,7 +30,6 @@ from .messages import (
     HELLO,
     MAX_ABOUT_BYTES,
     MAX_ADDRESSES,
-    OLDEST_PROTOCOL_VERSION,
     PROTOCOL_VERSION,
     About,
     AboutAnswer,
@@ -422,12 +421,9 @@ class Peers:
     async def _outdated(self, peer: PeerId) -> str | None:
         """Why a peer's version can't follow this chain, in words for its operator; None where it can.
 
-        It would take blocks for malformed, and ban whoever has them. All versions can follow the first edition: there
-        nobody is asked. Who says nothing of itself only reads the chain.
+        It would take blocks for malformed, and ban whoever has them. Who says nothing of itself only reads the chain.
         """
         ours = self.about()
-        if ours.oldest_protocol == OLDEST_PROTOCOL_VERSION:
-            return None
         try:
             theirs = self._told.get(peer) or await self.ask_about(peer, VERSION_TIMEOUT_S)
         except (TransportError, Rejection) as error:

@@ -90,8 +90,8 @@ class TaskView(Record):
     """The accounts that have given that consent, with the keys that they replaced."""
     status: TaskStatus | None = None
     """None for a task that is not on this chain."""
-    repeats: bool = field(default=False, compare=False)
-    """As in `Task`. It is not in the JSON, because the commands of 0.12.0 refuse unknown fields."""
+    repeats: bool = False
+    """As in `Task`."""
 
     @property
     def key(self) -> str:
@@ -239,7 +239,7 @@ class GateContext:
     def to_json(self) -> chain_types.PrivacyContext:
         """The snapshot for RPC."""
         return {
-            "tasks": [record_to_json(replace(task, repeats=False)) for task in self.tasks],
+            "tasks": [record_to_json(task) for task in self.tasks],
             "limit": self.limit,
             "delta": self.delta,
             "began_with_fixed_delta": self.began_with_fixed_delta,

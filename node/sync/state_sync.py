@@ -42,7 +42,6 @@ from bflnode.node.p2p.messages import (
     PUSHES,
     RATES,
     REQUESTS,
-    SNAPSHOTS,
     SNAPSHOTS_IN_PARTS,
     LightChainRequest,
     SnapshotOffers,
@@ -308,9 +307,7 @@ class _Search:
 
         async def ask(peer: PeerId) -> None:
             with self._blaming(peer, "offers of snapshots"):
-                found = await self._request_offers(peer, SNAPSHOTS)
-                if not found:
-                    found = await self._request_offers(peer, SNAPSHOTS_IN_PARTS)
+                found = await self._request_offers(peer)
                 offers.extend((peer, snapshot) for snapshot in found)
 
         async with trio.open_nursery() as nursery:
@@ -319,9 +316,9 @@ class _Search:
                     nursery.start_soon(ask, peer)
         return offers
 
-    async def _request_offers(self, peer: PeerId, protocol: str) -> list[Snapshot]:
+    async def _request_offers(self, peer: PeerId) -> list[Snapshot]:
         request = SnapshotsRequest(self._trust.height).to_bytes()
-        answer = await self._request(peer, protocol, request, MAX_OFFERS_BYTES)
+        answer = await self._request(peer, SNAPSHOTS_IN_PARTS, request, MAX_OFFERS_BYTES)
         encoded = SnapshotOffers.from_bytes(answer, max_bytes=MAX_OFFERS_BYTES).snapshots
         snapshots = [parse_snapshot(data) for data in encoded]
         for snapshot in snapshots:

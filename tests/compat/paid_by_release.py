@@ -36,7 +36,8 @@ def paid_by_release(commit: str, folder: Path, program: Path, arguments: Sequenc
             processes.down(testnet)
     fork_launcher(testnet.run)
     try:
-        assert "Upgraded the chain" in (done := run("testnet", "up", folder)).stdout, done.output
+        started = run("testnet", "up", folder)
+        assert started.exit_code == 0, started.output
         yield home
     finally:
         processes.down(testnet)

@@ -52,5 +52,5 @@ def promised_formats(commit: str, today: dict[str, str]) -> Description:
 
 
 def version_counters(constants: dict[str, str]) -> list[str]:
-    """Constants that are the upper end of a range of supported versions: `LATEST_X`, or `X` beside `OLDEST_X`."""
-    return [name for name in constants if name.startswith("LATEST_") or f"OLDEST_{name}" in constants]
+    """Constants that are an end of a range of supported versions: `LATEST_X`, and both ends for the protocol."""
+    return [name for name in constants if name.startswith("LATEST_") or name.endswith("PROTOCOL_VERSION")]

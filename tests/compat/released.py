@@ -48,6 +48,9 @@ FORMAT_12 = "34364b80"
 VERSION_0_12 = "ce693060"
 """Version 0.12.0, which has the format and the edition of 0.11.0."""
 
+FORMAT_13 = "228f47fe"
+"""Version 0.13.0, whose new chains have edition 13."""
+
 RELEASES = (
     FORMAT_1,
     FORMAT_3,
@@ -61,8 +64,12 @@ RELEASES = (
     FORMAT_11,
     FORMAT_12,
     VERSION_0_12,
+    FORMAT_13,
 )
 """Oldest first. Each has its `formats.json` in `releases/`."""
+
+LAST_RELEASE = RELEASES[-1]
+"""The only release whose nodes and commands work together with today's."""
 
 PACKAGES = ("node", "consensus", "fl", "storage")
 

@@ -6,33 +6,12 @@ The files are in the fork server's folder, and the preloaded process is its chil
 import os
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, NoReturn
-
-import pytest
+from typing import NoReturn
 
 from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE
 from tests import program_server
-from tests.compat.released import RELEASES, Released
+from tests.compat.released import Released
 from tests.ready_python import served_python, shared_folder
-
-OUTSIDE_GATE = RELEASES[1:-1]
-"""Tests that run these releases are left to `make test-release`. CI runs the oldest release and the newest."""
-
-
-def release_case(commit: str, *values: object, **options: Any) -> Any:
-    """A `pytest.param` for a case that runs a release."""
-    return pytest.param(*values, marks=[pytest.mark.release] * (commit in OUTSIDE_GATE), **options)
-
-
-def runs_release(commit: str) -> Any:
-    """The decorator for a test that runs a release."""
-    return pytest.mark.release if commit in OUTSIDE_GATE else lambda test: test
-
-
-def unpacked_release(commit: str) -> Released:
-    """A release whose files a test may read, but not change."""
-    with shared_folder(commit) as folder:
-        return Released(commit, folder)
 
 
 def preloaded_release(commit: str) -> Released:

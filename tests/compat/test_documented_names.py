@@ -1,4 +1,4 @@
-"""Every name that a release's user docs show still exists (see `documented_names`)."""
+"""Every name that the last release's user docs show still exists (see `documented_names`)."""
 
 import pkgutil
 import re
@@ -10,19 +10,15 @@ from typing import is_typeddict
 import pytest
 
 from .documented_names import PUBLIC_MODULES, extract, missing, packed, unpacked
-from .promises import description_file, stored
-from .released import RELEASES
+from .promises import stored
+from .released import LAST_RELEASE
 
-ALLOWED_BREAKS: dict[tuple[str, str], str] = {
-    ("setting", "rpc.local_metrics"): "local metrics always need the token",
-    ("json", "NextStep.first_round"): "a late site chooses its cluster, and needs no advice",
-}
+ALLOWED_BREAKS: dict[tuple[str, str], str] = {}
 """The documented names that are gone, with the reason. The changelog has an upgrade step for each."""
 
 
 def test_documented_names_exist_except_for_the_allowed_breaks():
-    described = (stored(commit, "names") for commit in RELEASES if description_file(commit, "names").exists())
-    documented = set().union(*map(unpacked, described))
+    documented = unpacked(stored(LAST_RELEASE, "names"))
 
     assert len(documented) >= 5024
     assert sorted(missing(documented)) == sorted(ALLOWED_BREAKS)

@@ -117,6 +117,7 @@ def test_only_values_that_mean_the_latest_version_follow_it_and_only_upwards() -
         "/constants/LATEST_EDITION",
         "/constants/LATEST_VERSION",
         "/constants/PROTOCOL_VERSION",
+        "/constants/OLDEST_PROTOCOL_VERSION",
         "/records/Genesis/11/kind",
         "/records/Edition/0/kind",
         "/records/Origin/3/kind",

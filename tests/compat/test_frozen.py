@@ -162,8 +162,9 @@ def test_a_newcomer_starts_from_the_demos_snapshot_and_follows_its_upgrade(froze
 
 
 @pytest.mark.slow
-def test_a_task_with_the_defaults_of_edition_12_goes_on(short_path: Path) -> None:
-    go_on(awake(unpack("12/defaults", short_path)), rounds=5)
+@pytest.mark.parametrize("archive", ["12/defaults", "13/defaults"])
+def test_a_task_with_the_released_defaults_goes_on(archive: str, short_path: Path) -> None:
+    go_on(awake(unpack(archive, short_path)), rounds=5)
 
 
 @of_kinds("experiment", "sampled")

@@ -19,7 +19,7 @@ from .test_frozen_invited import set_clock_back
 from .test_frozen_studies import assert_same_values
 
 
-@pytest.fixture(scope="module", params=["9/pending", "10/pending", "11/pending", "12/pending"])
+@pytest.fixture(scope="module", params=["9/pending", "10/pending", "11/pending", "12/pending", "13/pending"])
 def pending(request, tmp_path_factory):
     return unpack(request.param, tmp_path_factory.mktemp("pending"))
 

@@ -43,10 +43,10 @@ def test_used_datasets_are_recorded_at_the_update(place, tmp_path):
             assert shared_records(own, recorded[budget]) > 0, dataset
 
 
-@pytest.fixture
-def north(tmp_path):
-    """A home of 0.12.0, whose founding task has used the 120 persons of `north.csv` beside it."""
-    return Home(unpack("12/persons", tmp_path) / "north")
+@pytest.fixture(params=["12/persons", "13/persons"])
+def north(request, tmp_path):
+    """A released home, whose founding task has used the 120 persons of `north.csv` beside it."""
+    return Home(unpack(request.param, tmp_path) / "north")
 
 
 def test_the_record_and_the_spent_budget_of_a_released_home_are_read_as_they_are(north):

@@ -1,16 +1,13 @@
-"""A network of the last release is updated one node at a time, and then upgraded to the latest edition."""
+"""A network of the last release is updated one node at a time, while its tasks run."""
 
 import json
 import os
 import subprocess
 import sys
-from collections.abc import Sequence
-from itertools import product
 from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
 from bflnode.node.testnets import processes
@@ -18,44 +15,37 @@ from bflnode.node.testnets.folder import Testnet as Network
 from bflnode.node.testnets.folder import load_testnet
 from bflnode.storage.blob_store import BlobStore
 from tests.compat.conftest import Launch
-from tests.compat.released import (
-    RELEASES,
-    REPOSITORY,
-    VERSION_0_12,
-    Released,
-    has,
-)
-from tests.compat.shared_releases import preloaded_release, release_case
+from tests.compat.released import LAST_RELEASE, REPOSITORY, Released, has
+from tests.compat.shared_releases import preloaded_release
 from tests.compat.test_frozen_consortium import (
     assert_reexecuted,
     wait_for_tasks,
 )
 from tests.e2e.network import DEADLINE_S, eventually
-from tests.node.command_line import complaint, read, run
+from tests.node.command_line import read, run
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(VERSION_0_12), reason="needs the repository's history")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(LAST_RELEASE), reason="needs the repository's history")]
 
 VERIFY = ("chain", "verify", "--reexecute", "--home")
 
 SHORT_TASK = ("architecture=linear/1x8x8/10", "rounds=2", "reward=0.01", "min_participants=4", "wait_for_all=true")
 
 
-@pytest.mark.parametrize("commit", [release_case(commit, commit) for commit in RELEASES])
-def test_a_preloaded_release_runs_its_own_code(commit: str, tmp_path: Path) -> None:
-    release, program = preloaded_release(commit), tmp_path / "modules.py"
+def test_a_preloaded_release_runs_its_own_code(tmp_path: Path) -> None:
+    release, program = preloaded_release(LAST_RELEASE), tmp_path / "modules.py"
     program.write_text("import sys\nprint(sys.modules['bflnode.node.daemon'].__file__)")
 
     assert Path(release.python(program).strip()).is_relative_to(release.folder)
 
 
-def test_a_network_is_updated_and_upgraded_as_the_page_says_and_its_tasks_lose_no_round(
+def test_a_network_is_updated_as_the_page_says_and_its_tasks_lose_no_round(
     tmp_path: Path, short_path: Path, launch: Launch
 ) -> None:
     """Each round waits for all four sites, so the test decides when a task goes on.
 
     Task 0 is too long to end. Task 1, which the release publishes, waits for the last site's approval.
     """
-    old, folder = preloaded_release(VERSION_0_12), short_path / "net"
+    old, folder = preloaded_release(LAST_RELEASE), short_path / "net"
     starting = launch(folder, old)
     options = ("--rounds", 1000, "--samples", 300, "--epochs", 1, "--no-control", "--set", "wait_for_all=true")
     old.cli("testnet", "init", "-v", 4, "-o", folder, *options)
@@ -63,15 +53,22 @@ def test_a_network_is_updated_and_upgraded_as_the_page_says_and_its_tasks_lose_n
     first, last = network.homes[0], network.homes[-1]
     change_settings(last, {"tasks": {"automatic": False}})
     old.cli("task", "approve", 0, "--home", last.root)
-    publish = ("task", "publish", *(f"--set={one}" for one in SHORT_TASK), "--yes", "--home", first.root, "--name")
+    publish = (
+        "task",
+        "publish",
+        *(f"--set={one}" for one in SHORT_TASK),
+        "--yes",
+        "--home",
+        first.root,
+        "--name",
+        "earlier",
+    )
     starting.wait()
 
     try:
         old.cli("testnet", "up", folder)
-        old.cli(*publish, "earlier")
+        old.cli(*publish)
         eventually("three sites have registered", lambda: len(shown(last, 1)["participants"]) == 3)
-        assert "needs edition" in complaint(run(*publish, "later"), 1)
-        assert "update it, and restart it" in run("chain", "upgrade", "status", "--home", first.root).stdout
         for home in network.homes:
             wait_for_a_round(last)
             assert runs(old, home)
@@ -82,31 +79,23 @@ def test_a_network_is_updated_and_upgraded_as_the_page_says_and_its_tasks_lose_n
         assert run("stop", "--home", first.root).exit_code == 0
         copy_files(network, first)
         assert_reexecuted(json.loads(old.cli(*VERIFY, first.root, "--json")), 1)
-        read("task", "approve", 1, "--home", last.root)
-        eventually("task 1 runs", lambda: shown(last, 1)["status"] == "running")
-        upgrade(network.homes[1:], tmp_path)
-        assert [shown(last, task)["status"] for task in (0, 1)] == ["running"] * 2
         assert run("start", "--background", "--home", first.root).exit_code == 0
+        read("task", "approve", 1, "--home", last.root)
         wait_for_a_round(last)
         settled = shown(last, 0)["round"] - 1
         requester = min(network.homes, key=Home.load_account)
         read("task", "cancel", 0, "--home", requester.root)
-        wait_for_tasks([first.root], ("1",))
-
-        read(*publish, "later")
-        eventually("task 2 is pending", lambda: bool(read("task", "pending", "--home", last.root)))
-        read("task", "approve", 2, "--home", last.root)
-        wait_for_tasks([last.root], ("2",))
+        wait_for_tasks([last.root], ("1",))
     finally:
         processes.down(network)
 
     rounds = [read("round", number, "--task", 0, "--home", last.root) for number in range(1, settled + 1)]
-    rounds += [read("round", number, "--task", task, "--home", last.root) for task, number in product((1, 2), (1, 2))]
+    rounds += [read("round", number, "--task", 1, "--home", last.root) for number in (1, 2)]
     assert settled > len(network.homes)
     assert min(map(included_sites, rounds)) >= 3, "only the stopped node's update may be unavailable"
     assert {(one["attempt"], len(one["clients"])) for one in rounds} == {(0, 4)}
     copy_files(network, last)
-    assert_reexecuted(read(*VERIFY, last.root), 3)
+    assert_reexecuted(read(*VERIFY, last.root), 2)
 
 
 def shown(home: Home, task: int) -> dict:
@@ -121,15 +110,6 @@ def copy_files(network: Network, target: Home) -> None:
     for theirs in (BlobStore(home.blobs, is_shared=True) for home in network.homes):
         for blob in set(theirs.list()) - set(ours.list()):
             ours.put_file(theirs.path(blob))
-
-
-def upgrade(homes: Sequence[Home], folder: Path) -> None:
-    """Upgrade the chain by the commands that the refusal of a new task gives."""
-    files = [folder / f"{home.root.name}.json" for home in homes]
-    for home, file in zip(homes, files, strict=True):
-        read("chain", "upgrade", "approve", "-o", file, "--home", home.root)
-    read("chain", "upgrade", "apply", *files, "--home", homes[-1].root)
-    assert read("chain", "upgrade", "status", "--home", homes[-1].root)["edition"] == LATEST_EDITION
 
 
 def runs(release: Released, home: Home) -> bool:

@@ -1,4 +1,4 @@
-"""`model predict --model` writes the same bytes as 0.11.0, for every kind of table model and form of output."""
+"""`model predict --model` writes the last release's bytes, for every kind of table model and form of output."""
 
 import json
 import runpy
@@ -13,19 +13,16 @@ from bflnode.fl.support import json_text
 from tests.fl.models.gam_models import schema_of
 from tests.fl.serving.table_files import COLUMNS, write_model, write_table
 
-from .released import FORMAT_12, has
+from .released import LAST_RELEASE, has
 from .shared_releases import preloaded_release
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_12), reason="needs the repository's history")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(LAST_RELEASE), reason="needs the repository's history")]
 
 RUN_COMMANDS = """
 import json, sys
 from contextlib import redirect_stdout
 from pathlib import Path
-try:
-    from bflnode.node.cli.root import bflnode
-except ImportError:  # up to 0.12.0
-    from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 
 folder = Path(sys.argv[1])
 for name, words in json.loads((folder.parent / "commands.json").read_text()).items():
@@ -62,7 +59,7 @@ def test_every_output_has_the_released_bytes(tmp_path, monkeypatch):
     monkeypatch.setattr(json_text, "_BLOCK_VALUES", 50)
     monkeypatch.setattr("sys.argv", [str(script), str(new)])
 
-    preloaded_release(FORMAT_12).python(script, old)
+    preloaded_release(LAST_RELEASE).python(script, old)
     runpy.run_path(str(script))
 
     assert [name for name in cases if (old / name).read_bytes() != (new / name).read_bytes()] == []

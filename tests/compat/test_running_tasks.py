@@ -17,7 +17,7 @@ from .test_frozen_consortium import assert_reexecuted, wait_for_tasks
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("archive", [pytest.param("12/pending", marks=pytest.mark.release)])
+@pytest.mark.parametrize("archive", ["12/pending", "13/pending"])
 def test_running_tasks_keep_their_groups_and_are_scored_and_paid(archive, short_path):
     network = without_baselines(awake(unpack(archive, short_path)), keep="north")
     home = ("--home", short_path / "north")

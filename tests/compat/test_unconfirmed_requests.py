@@ -9,8 +9,7 @@ from tests.node.paying import cancel_all, published, with_default
 from tests.node.studies.test_paid_once import with_four_sites
 
 from .paid_by_release import paid_by_release
-from .released import FORMAT_12, RELEASES, has
-from .shared_releases import release_case
+from .released import LAST_RELEASE, has
 
 pytestmark = pytest.mark.slow
 
@@ -18,7 +17,7 @@ PROGRAM = """
 import sys
 from contextlib import suppress
 from click.testing import CliRunner
-from bflnode.node.cli import bflnode
+from bflnode.node.cli.root import bflnode
 from bflnode.node.operations import sending
 from bflnode.studies import connect
 
@@ -35,17 +34,13 @@ CliRunner().invoke(bflnode, command)
 """
 
 
-@pytest.mark.parametrize("commit", [release_case(one, one) for one in RELEASES[RELEASES.index(FORMAT_12) :]])
-def test_each_request_is_paid_once_although_members_and_defaults_have_changed(
-    commit, short_path, tmp_path, monkeypatch
-):
-    if not has(commit):
-        pytest.skip("needs the repository's history")
-    seed, options = 6, ("--name", commit, "--set", "architecture=linear/1x8x8/10", "--yes")
+@pytest.mark.skipif(not has(LAST_RELEASE), reason="needs the repository's history")
+def test_each_request_is_paid_once_although_members_and_defaults_have_changed(short_path, tmp_path, monkeypatch):
+    seed, options = 6, ("--name", "command", "--set", "architecture=linear/1x8x8/10", "--yes")
     command = "task", "publish", *options, "--home", short_path / "node0"
     (program := tmp_path / "program.py").write_text(PROGRAM)
 
-    with paid_by_release(commit, short_path, program, (seed, *command, "--set", "rounds=2")) as home:
+    with paid_by_release(LAST_RELEASE, short_path, program, (seed, *command, "--set", "rounds=2")) as home:
         paid = published(home)
         monkeypatch.setattr(drafting, "with_network_defaults", with_four_sites)
         node = connect(home.root, report=lambda _: None)

@@ -2,8 +2,7 @@
 
 import pytest
 
-from tests.compat.released import FORMAT_4, REPOSITORY, has
-from tests.compat.shared_releases import unpacked_release
+from tests.compat.released import REPOSITORY
 from tests.node.kind_tests import in_python, in_template, kind_tests
 
 ALLOWED = {
@@ -36,16 +35,6 @@ def test_only_the_listed_files_test_a_tasks_kind():
 
     assert unlisted == {}, "read a field of TaskProfile, or add a field for this consequence"
     assert len(ALLOWED) <= 20
-
-
-@pytest.mark.skipif(not has(FORMAT_4), reason="the repository's history is needed")
-@pytest.mark.slow
-def test_the_finder_sees_the_tests_that_the_last_release_had():
-    files = kind_tests(unpacked_release(FORMAT_4).folder / "bflnode" / "node").values()
-
-    recipes = sum(any("recipe" in word for _, word in tests) for tests in files)
-    others = sum(any("recipe" not in word for _, word in tests) for tests in files)
-    assert (len(files), others, recipes) == (86, 70, 48)
 
 
 @pytest.mark.parametrize(

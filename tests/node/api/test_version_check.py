@@ -1,4 +1,4 @@
-"""Commands refuse a running node before 0.12.0, except those that its restart needs."""
+"""Commands refuse a running node before 0.13.0, except those that its restart needs."""
 
 import json
 import subprocess
@@ -11,7 +11,7 @@ from bflnode.node.api.errors import OutdatedNodeError
 from bflnode.node.api.version_check import CheckedClient
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import find_running
-from tests.compat.released import FORMAT_3, FORMAT_12, Released, has
+from tests.compat.released import VERSION_0_12, Released, has
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import by_program, running, small_network
 from tests.waiting import eventually
@@ -32,7 +32,7 @@ def requests_to(version, monkeypatch):
     return methods
 
 
-@pytest.mark.parametrize("version", ["0.12.0.dev0", "0.12.0", "0.100.1", "1.0.0", "a fork"])
+@pytest.mark.parametrize("version", ["0.13.0.dev0", "0.13.0", "0.100.1", "1.0.0", "a fork"])
 def test_a_recent_node_is_asked_for_its_version_once(version, monkeypatch):
     methods, client = requests_to(version, monkeypatch), CheckedClient(URL)
 
@@ -43,17 +43,17 @@ def test_a_recent_node_is_asked_for_its_version_once(version, monkeypatch):
 
 
 def test_a_first_request_for_the_status_is_not_repeated(monkeypatch):
-    methods = requests_to("0.12.0", monkeypatch)
+    methods = requests_to("0.13.0", monkeypatch)
 
-    assert (CheckedClient(URL).status(), methods) == ({"version": "0.12.0"}, ["status"])
+    assert (CheckedClient(URL).status(), methods) == ({"version": "0.13.0"}, ["status"])
 
 
-@pytest.mark.parametrize("version", ["0.11.0.dev0", "0.9.0", "0.2.0"])
+@pytest.mark.parametrize("version", ["0.12.0.dev0", "0.9.0", "0.2.0"])
 def test_an_old_node_gets_no_transaction(version, monkeypatch):
     methods, client = requests_to(version, monkeypatch), CheckedClient(URL)
 
     for _ in range(2):
-        with pytest.raises(OutdatedNodeError, match=r"needs 0\.12 or later: update it, and restart it"):
+        with pytest.raises(OutdatedNodeError, match=r"needs 0\.13 or later: update it, and restart it"):
             client.broadcast_tx("00")
     assert methods == ["status"]
 
@@ -73,12 +73,11 @@ async def test_the_node_of_a_home_is_not_asked_for_its_version(tmp_path, monkeyp
     assert methods == ["head"]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("commit", "version"), [(FORMAT_3, "0.2.0"), (FORMAT_12, "0.11.0")])
-def test_a_real_old_node_is_refused_but_can_be_checked_and_stopped(commit, version, tmp_path, short_path):
-    if not has(commit):
-        pytest.skip("the repository's history is not here")
-    old = Released(commit, tmp_path / "release")
+@pytest.mark.release
+@pytest.mark.skipif(not has(VERSION_0_12), reason="needs the repository's history")
+def test_a_real_old_node_is_refused_but_can_be_checked_and_stopped(tmp_path, short_path):
+    old = Released(VERSION_0_12, tmp_path / "release")
+    version = "0.12.0"
     metadata = old.folder / f"bflnode-{version}.dist-info" / "METADATA"  # or it reports the installed version
     metadata.parent.mkdir()
     metadata.write_text(f"Metadata-Version: 2.1\nName: bflnode\nVersion: {version}\n")
@@ -88,7 +87,7 @@ def test_a_real_old_node_is_refused_but_can_be_checked_and_stopped(commit, versi
     with subprocess.Popen(command, env=old.environment, stdout=subprocess.DEVNULL) as node:
         try:
             eventually("the node is ready", lambda: run("health", "--home", home.root).exit_code == 0)
-            cause = f"the running node has version {version[:-2]}, but this program needs 0.12 or later: "
+            cause = f"the running node has version {version[:-2]}, but this program needs 0.13 or later: "
             for words in (["status"], ["task", "list"], ["doctor"], ["peers", "unban", "127.0.0.2"]):
                 assert f"{cause}restart it with `bflnode testnet down" in complaint(run(*words, "--home", home.root), 1)
             url = json.loads(home.address_file.read_text())["rpc"]

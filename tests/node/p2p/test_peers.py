@@ -181,31 +181,41 @@ async def test_a_node_listens_on_ipv6(tmp_path: Path) -> None:
         assert node.network.addresses[0].startswith("/ip6/::1/tcp/")
 
 
-class FirstRelease(Stranger):
-    """A node that speaks protocol 2, and says so."""
+class OldRelease(Stranger):
+    """A node that speaks the protocol of 0.12.0, and says so."""
 
     async def on_request(self, protocol: str, sender: PeerId, data: bytes) -> bytes:
         if protocol != ABOUT:
             return await super().on_request(protocol, sender, data)
         about = AboutRequest.from_bytes(data, max_bytes=MAX_ABOUT_BYTES).about
-        return AboutAnswer(replace(about, protocol=2, oldest_protocol=2, version="0.1.0"), False).to_bytes()
+        return AboutAnswer(replace(about, protocol=13, oldest_protocol=2, version="0.12.0"), False).to_bytes()
 
 
-async def test_who_cannot_follow_an_upgraded_chain_is_told_so_and_is_no_peer_any_more(tmp_path: Path) -> None:
-    """Else it takes blocks for malformed, bans whoever has them, and finds nobody after its update."""
+async def test_a_node_from_before_the_last_release_is_told_to_update_on_any_chain(tmp_path: Path) -> None:
     homes = old_network(tmp_path, edition=1).homes
-    async with running(homes, training={"enabled": False}) as [node], stranger_of_kind(FirstRelease, node) as old:
-        assert ABOUT not in old.asked
+    async with running(homes, training={"enabled": False}) as [node]:
+        theirs = rf"it needs at least protocol 14 \(version {node.version}\), this node speaks 13 .*: update this node"
+        async with stranger_of_kind(OldRelease, node, greets=False) as old:
+            with pytest.raises(RemoteRefusal, match=theirs):
+                await old.ask(HELLO, old.hello())
+        ours = "it speaks protocol 13 (version 0.12.0), this node needs at least 14: update the other node"
+        assert [refusal.reason for refusal in node.peers.refusals()] == [ours]
+
+
+async def test_who_cannot_follow_an_upgraded_chain_is_told_so_and_is_no_peer_any_more(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Else it takes blocks for malformed, bans whoever has them, and finds nobody after its update."""
+    monkeypatch.setattr("bflnode.node.p2p.peers.oldest_protocol", lambda edition: 12 + edition)
+    homes = old_network(tmp_path, edition=1).homes
+    async with running(homes, training={"enabled": False}) as [node], stranger_of_kind(OldRelease, node) as old:
+        assert peer_of(node, old) is not None
         node.relay.submit(upgrade_of(node))
         await until(node, lambda: current_edition(node.chain.tree) == 2)
         await eventually(lambda: peer_of(node, old) is None)
-        ours = "it speaks protocol 2 (version 0.1.0), this node needs at least 3: update the other node"
-        assert [refusal.reason for refusal in node.peers.refusals()] == [ours]
-        theirs = rf"it needs at least protocol 3 \(version {node.version}\), this node speaks 2 .*: update this node"
         await eventually(lambda: old.network.last_words(old.node) is not None)
-        assert re.fullmatch(theirs, old.network.last_words(old.node) or "")
-        async with stranger_of_kind(FirstRelease, node, seed=98, greets=False) as later:
-            with pytest.raises(RemoteRefusal, match=theirs):
-                await later.ask(HELLO, later.hello())
+        assert re.fullmatch(
+            "it needs at least protocol 14 .*: update this node", old.network.last_words(old.node) or ""
+        )
         async with stranger_of(node, seed=97) as reader:
             assert peer_of(node, reader) is not None, "who says nothing of itself may read"

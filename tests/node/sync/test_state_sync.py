@@ -27,10 +27,9 @@ from bflnode.node.p2p.messages import (
     MANIFESTS,
     PUSHES,
     REQUESTS,
-    SNAPSHOTS,
+    SNAPSHOTS_IN_PARTS,
     ManifestRequest,
     SnapshotOffers,
-    SnapshotsRequest,
 )
 from bflnode.node.p2p.network import NetworkConfig, PeerId, open_network
 from bflnode.node.p2p.protection.peer_slots import PeerPriority
@@ -141,7 +140,9 @@ class Liar(Stranger):
         return await super().on_request(protocol, sender, data)
 
     def offer(self, *snapshots: Snapshot) -> None:
-        self.answers[SNAPSHOTS] = SnapshotOffers(tuple(snapshot.to_bytes() for snapshot in snapshots)).to_bytes()
+        self.answers[SNAPSHOTS_IN_PARTS] = SnapshotOffers(
+            tuple(snapshot.to_bytes() for snapshot in snapshots)
+        ).to_bytes()
 
     def serve(self, data: bytes) -> None:
         self.answers[MANIFESTS] = manifest_of([data]).to_bytes()
@@ -152,7 +153,7 @@ class Liar(Stranger):
 async def lying(network: Network, kind: type[Liar] = Liar) -> AsyncIterator[Liar]:
     """A liar that listens."""
     liar = kind(network.harness.genesis.chain_id, network.harness.keys[3])
-    config = NetworkConfig(bytes([77]) * 32, ("/ip4/127.0.0.1/tcp/0",), (), PUSHES, REQUESTS)
+    config = NetworkConfig(bytes([77]) * 32, ("/ip4/127.0.0.1/tcp/0",), (), PUSHES, (*REQUESTS, SNAPSHOTS_IN_PARTS))
     async with open_network(config, liar) as opened_network:
         liar.network = opened_network
         liar.address = opened_network.addresses[0]
@@ -282,12 +283,12 @@ async def test_junk_instead_of_offers_is_punished(
     network: Network, answer: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with lying(network) as liar:
-        liar.answers[SNAPSHOTS] = answer
+        liar.answers[SNAPSHOTS_IN_PARTS] = answer
         async with trio.open_nursery() as nursery:
             nursery.start_soon(join, network, network.trust(LATER), [liar.address])
             await eventually(lambda: "no snapshot to start from" in caplog.text)
             nursery.cancel_scope.cancel()
-        assert liar.asked.count(SNAPSHOTS) == 1 or answer == SnapshotOffers(()).to_bytes()
+        assert liar.asked.count(SNAPSHOTS_IN_PARTS) == 1 or answer == SnapshotOffers(()).to_bytes()
     assert not network.newcomer.chain.exists()
 
 
@@ -379,9 +380,7 @@ def test_what_a_peer_offers_that_the_operator_named_is_tried_before_all_that_str
     assert list(found[0].offers) == [named, stranger]
 
 
-async def test_a_snapshot_in_parts_is_fetched_and_not_offered_to_older_peers(
-    network: Network, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_snapshot_in_parts_is_fetched(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     whole = snapshot_at(network, LATER)
     stores = [SnapshotStore(home.snapshots) for home in network.helpers]
     file = b"".join(stores[0].pieces(whole))
@@ -390,7 +389,6 @@ async def test_a_snapshot_in_parts_is_fetched_and_not_offered_to_older_peers(
         made = store.create(whole.header, whole.commit, read_entries([file]))
         assert (len(made.parts), b"".join(store.pieces(made)), store.size(made)) == (3, file, len(file))
     async with opened(network.helpers) as helpers:
-        assert helpers[0].snapshots.serve(SnapshotsRequest(LATER).to_bytes()) == SnapshotOffers(()).to_bytes()
         await join(network, network.trust(LATER), addresses_of(helpers))
     assert base_of(network.newcomer) == (LATER, LATER)
     kept = SnapshotStore(network.newcomer.snapshots)

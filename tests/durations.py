@@ -46,10 +46,15 @@ def pytest_sessionfinish(session, exitstatus):
 
 
 def _merged(old, new, root):
-    tiers = {tier: {**old.get(tier, {}), **new.get(tier, {})} for tier in {*old, *new}}
+    from tests import tiers  # not at the top, where pytest would not yet have registered it as a plugin
+
+    def is_current(tier, file):
+        return (root / file).exists() and (tier == "release" or not tiers.lines_for(file) & tiers.RELEASE)
+
+    merged = {tier: {**old.get(tier, {}), **new.get(tier, {})} for tier in {*old, *new}}
     return {
-        tier: {file: round(seconds) for file, seconds in files.items() if (root / file).exists()}
-        for tier, files in tiers.items()
+        tier: {file: round(seconds) for file, seconds in files.items() if is_current(tier, file)}
+        for tier, files in merged.items()
     }
 
 

@@ -1,9 +1,11 @@
 """Test the wheel with every direct dependency at exactly its declared lower bound: `make test-lowest`.
 
-torch and torchvision take 7 GB, so they have a run of their own: `make test-lowest-torch`.
+torch and torchvision take 7 GB, so they have a run of their own: `make test-lowest-torch`. PyTorch
+Geometric needs an earlier torch than the pinned one, and gets the same kind of environment: `make test-geometric`.
 """
 
 import argparse
+import os
 import subprocess
 import sys
 import tempfile
@@ -71,6 +73,16 @@ TORCH_TESTS = (
 )
 """A real network, training, the values that validators recompute, encoders, and export to ONNX and `torch.export`."""
 
+GEOMETRIC_PINS = ("torch==2.15.0", "torch-geometric==2.8.1")
+"""PyTorch Geometric 2.8 cannot be imported with torch 2.16."""
+
+GEOMETRIC_TESTS = (
+    "platforms/check_geometric.py",
+    "e2e/plain_fedavg",
+    "fl/train/test_own_contract.py::test_other_models_learn_and_report_no_accuracy[scripted]",
+)
+"""Graphs in one process and on real nodes, and a TorchScript module, which torch 2.16 can no longer make."""
+
 
 def lowest_pin(requirement: Requirement) -> str:
     """Turn `click>=8.2,<9` into `click==8.2`."""
@@ -93,12 +105,17 @@ def main() -> int:
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--quick", action="store_true", help="leave the extras as they are and run fewer tests")
     mode.add_argument("--torch", action="store_true", help="lower only torch and torchvision, and run their tests")
+    mode.add_argument("--geometric", action="store_true", help="test PyTorch Geometric with the torch that it needs")
     parser.add_argument("tests", nargs="*", help="test files to run instead of the default selection")
     options = parser.parse_args()
     selection = TORCH_TESTS if options.torch else QUICK_TESTS + (() if options.quick else FURTHER_TESTS)
-    tests = options.tests or [f"tests/{name}" for name in selection]
     pins = lowest_pins(is_quick=options.quick, is_torch=options.torch)
-    print("Lowest versions:", *pins, flush=True)
+    if options.geometric:
+        selection = GEOMETRIC_TESTS
+        pins = list(GEOMETRIC_PINS)
+        os.environ["FEDAVG_CASES"] = "graph-network"
+    tests = options.tests or [f"tests/{name}" for name in selection]
+    print("Versions:", *pins, flush=True)
     with tempfile.TemporaryDirectory(prefix="low") as name:
         folder = Path(name)
         borrowed = [Path(entry) for entry in sys.path if Path(entry).name == "site-packages"]

@@ -17,9 +17,14 @@ def listed(tier):
 TEXT, QUICK, RELEASE = map(listed, ("text", "quick", "release"))
 
 
+def lines_for(nodeid):
+    """Every line that would list a test, or a whole file."""
+    file = nodeid.partition("::")[0]
+    return {nodeid, nodeid.partition("[")[0], file, *map(str, PurePosixPath(file).parents)}
+
+
 def pytest_itemcollected(item):
-    file = item.nodeid.partition("::")[0]
-    names = {item.nodeid, item.nodeid.partition("[")[0], file, *map(str, PurePosixPath(file).parents)}
+    names = lines_for(item.nodeid)
     if names & RELEASE:
         item.add_marker(pytest.mark.release)
     if item.get_closest_marker("release"):

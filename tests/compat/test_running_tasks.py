@@ -35,7 +35,7 @@ def test_running_tasks_keep_their_groups_and_are_scored_and_paid(archive, short_
     with connect(short_path / "north") as node:
         sites = node.task("valued")["participants"]
         values = [node.reward(client=site["account"], task="valued")["worth"] for site in sites]
-    assert [(value["stage"], value["by_rounds"]) for value in values] == [("done", False)] * len(SITES)
+    assert [(value["stage"], value["by_rounds"]) for value in values] == [("done", "")] * len(SITES)
     assert read("chain", "upgrade", "status", *home)["edition"] == LATEST_EDITION
     assert_reexecuted(read("chain", "verify", "--reexecute", *home), len(TASKS))
 

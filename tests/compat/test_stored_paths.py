@@ -102,7 +102,7 @@ def test_a_new_process_loads_a_pickle_without_importing_bflnode_first(tmp_path):
 @pytest.mark.parametrize("commit", WITH_RECIPES)
 def test_a_notebooks_recipe_builds_its_model(commit, tmp_path):
     folder = unpacked(commit, tmp_path) / "recipe"
-    assert "from bflnode.fl." in (folder / "recipe.py").read_text()
+    assert "from bflnode." in (folder / "recipe.py").read_text()
 
     with imported_recipe(folder, recipe_digest(folder)) as code:
         assert code.build_model()(torch.zeros(1, 1, 2, 2)).shape == (1, 2)

@@ -18,7 +18,7 @@ import sys
 from contextlib import suppress
 from click.testing import CliRunner
 from bflnode.node.cli.root import bflnode
-from bflnode.node.operations import sending
+from bflnode.node.actions import sending
 from bflnode.studies import connect
 
 def interrupt(*arguments, wait=sending.wait_for_block):

@@ -77,7 +77,9 @@ SAMPLE = ("classifier", "ema", "batch-of-one", "recommender-defaults", "epoch-sc
 
 def chosen_cases() -> list[str]:
     choice = os.environ.get("FEDAVG_CASES", ",".join(SAMPLE))
-    return list(CASES) if choice == "all" else choice.split(",")
+    if choice == "all":  # `make test-geometric` has the environment for the graph network
+        return [name for name in CASES if name != "graph-network"]
+    return choice.split(",")
 
 
 def documented_settings() -> dict:

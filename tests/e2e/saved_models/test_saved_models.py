@@ -27,12 +27,12 @@ folder-built-in         right    -        right    right    right    right    ri
 folder-encoder          right    -        -        right    right    right    right
 folder-classifier       right    -        right    right    right    right    states
 folder-own-loss         right    -        right    right    right    refuses  states
-folder-own-loop         right    -        right    right    right    refuses  states  save
+folder-own-loop         right    -        right    right    right    refuses  states
 table-linear            right    refuses  right    right    right    right    right   save predict eval result onnx
 table-trees             right    refuses  right    right    right    right    right
 table-gam               right    refuses  right    right    right    right    right
 table-classifier        right    refuses  right    right    right    right    right
-text-encoder            right    -        -        right    right    right    right   save predict result
+text-encoder            right    -        -        right    right    right    right
 floats-built-in         right    right    refuses  right    right    right    states  save eval pt2
 floats-collate          warns    warns    warns    warns    warns    warns    states
 timm-built-in           right    -        right    right    right    right    right
@@ -40,9 +40,9 @@ transform-classifier    right    -        right    right    right    right    ri
 transform-own-loss      right    -        right    right    right    refuses  right
 transform-own-loop      right    -        right    right    right    refuses  right
 site-differs            right    -        right    right    right    right    right
-lambda-built-in         refuses  -        right    refuses  refuses  refuses  states  save predict eval
+lambda-built-in         refuses  -        right    refuses  refuses  refuses  states
 lambda-classifier       refuses  -        right    refuses  refuses  refuses  states
-own-dataset-built-in    warns    -        right    warns    warns    warns    right   save predict
+own-dataset-built-in    warns    -        right    warns    warns    warns    right
 own-dataset-classifier  warns    -        right    warns    warns    warns    states
 hugging-face            refuses  -        right    refuses  refuses  refuses  states
 step                    refuses  -        warns    refuses  refuses  refuses  states

@@ -57,20 +57,15 @@ class Nested:
 
 
 def test_objects_with_a_to_method_move_and_the_originals_stay():
-    geometric, transformers = pytest.importorskip("torch_geometric.data"), pytest.importorskip("transformers")
-    graphs = geometric.Batch.from_data_list(
-        [geometric.Data(x=torch.ones(2, 1), edge_index=torch.tensor([[0], [1]]))] * 2
-    )
-    tree = graphs, {"own": Nested(torch.ones(1))}, transformers.BatchEncoding({"input_ids": torch.ones(1)})
+    transformers = pytest.importorskip("transformers")
+    tree = {"own": Nested(torch.ones(1))}, transformers.BatchEncoding({"input_ids": torch.ones(1)})
 
-    def devices(graph, entries, tokens):
-        return {
-            one.device.type for one in (graph.x, graph.edge_index, graph.batch, entries["own"].values, tokens.input_ids)
-        }
+    def devices(entries, tokens):
+        return {one.device.type for one in (entries["own"].values, tokens.input_ids)}
 
     moved = to_device(tree, torch.device("meta"))
 
-    assert (devices(*moved), devices(*tree), moved[0].num_graphs) == ({"meta"}, {"cpu"}, 2)
+    assert (devices(*moved), devices(*tree)) == ({"meta"}, {"cpu"})
 
 
 def test_a_repeated_pass_keeps_no_object_that_it_cannot_copy():

@@ -1,7 +1,11 @@
-"""PyTorch Geometric's graphs, from a notebook and from `load_data`."""
+"""PyTorch Geometric's graphs, from a notebook and from `load_data`: `make test-geometric`.
+
+That library needs an earlier torch than the pinned one, so no other test run collects this file.
+"""
 
 import pytest
 import torch
+import torch_geometric as geometric
 from torch import nn
 from torch.nn import functional
 
@@ -10,12 +14,11 @@ from bflnode.fl.data.samples import DatasetError, save_shard
 from bflnode.fl.data.user_loaders import own_collate
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.models import inference
+from bflnode.fl.models.batches import to_device
 from bflnode.fl.support.devices import Batching, batching
 from tests.fl.train.test_own_contract import Task
 
-geometric = pytest.importorskip("torch_geometric")
-
-pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:This DataLoader will create")]
+pytestmark = pytest.mark.filterwarnings("ignore:This DataLoader will create")
 
 
 @pytest.fixture(autouse=True)
@@ -40,6 +43,17 @@ class Network(nn.Module):
     def forward(self, graphs):
         hidden = self.convolution(graphs.x, graphs.edge_index).tanh()
         return self.head(geometric.nn.global_mean_pool(hidden, graphs.batch))
+
+
+def test_a_batch_moves_to_a_device_and_the_original_stays():
+    graphs = geometric.data.Batch.from_data_list(GRAPHS[:2])
+
+    def devices(batch):
+        return {tensor.device.type for tensor in (batch.x, batch.edge_index, batch.batch)}
+
+    moved = to_device(graphs, torch.device("meta"))
+
+    assert (devices(moved), devices(graphs), moved.num_graphs) == ({"meta"}, {"cpu"}, 2)
 
 
 def test_stored_graphs_keep_their_attributes():

@@ -8,7 +8,7 @@ rule_files:
 
 scrape_configs:
   - job_name: bflnode
-    # A copy of the node's run/rpc.token adds the series about tasks and data: see "Prometheus and Grafana" in
+    # A copy of the node's run/metrics.token adds the series about tasks and data: see "Prometheus and Grafana" in
     # docs/how-to/operations.md. Each node has its own token, and then needs its own job_name.
     # authorization: {credentials_file: bflnode.token}
     static_configs:

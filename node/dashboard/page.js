@@ -72,6 +72,21 @@ for (const form of document.querySelectorAll("main form")) {
   form.addEventListener("submit", () => (form.querySelector("button").disabled = true));
 }
 
+// A link from a notification or a bookmark lacks the session's folder. Unlike cookies, local storage is per port.
+function resumeSession() {
+  const root = new URL(".", document.currentScript.src).pathname;
+  const [, base, folder] = root.match(/^(.*?)(session-[0-9a-f]{32}\/)?$/);
+  const key = `bflnode-session ${base}`;
+  const stored = localStorage.getItem(key);
+  if (folder && document.querySelector("form[action$='/logout']")) {
+    localStorage.setItem(key, folder);
+  } else if (stored && document.querySelector("form[data-resumes]")) {
+    localStorage.removeItem(key); // an ended session leads back here, and a valid one stores it again
+    location.replace(`${base}${stored}login${location.search}`);
+  }
+}
+
 localTimes();
 if (document.querySelector("main[data-follows]")) setInterval(follow, EVERY_MS);
 document.addEventListener("visibilitychange", follow);
+resumeSession(); // last, because a browser may forbid storage

@@ -7,7 +7,9 @@ request has the home's token or a login, or it reaches only the routes that are 
 import ipaddress
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from starlette.applications import Starlette
@@ -16,15 +18,15 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Match, Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from bflnode.node.api.errors import FORBIDDEN
-from bflnode.node.api.token import TOKEN, TOKEN_HEADER, TOKEN_VARIABLE
+from bflnode.node.api.errors import FORBIDDEN, ForbiddenError
+from bflnode.node.api.token import TOKEN_HEADER, TOKEN_VARIABLE, metrics_token, plain_address, read_token
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.dashboard.forms import USER
 from bflnode.node.dashboard.public_pages import Pages
 from bflnode.node.queries.awaiting_owner import INBOX_PATH
 from bflnode.storage.durable import write_durably
 
-from .logins import Logins
+from .logins import Logins, without_session_folder
 
 Handler = Callable[[Request], Awaitable[Response]]
 
@@ -65,7 +67,8 @@ class Entrance:
         """`pages` renders refusals, and so must show nothing private."""
         self.endpoints = endpoints
         self._token, self._logins, self._pages = token, logins, pages
-        self._host_names = (*host_names, *filter(None, [logins.public_host]))
+        self._metrics_token = token and metrics_token(token)
+        self._host_names = (*map(_host_name, host_names), *filter(None, [logins.public_host]))
         self._open = _application(endpoints.open)
         self._anonymous = _application([*endpoints.open, *endpoints.anonymous])
         self._authenticated = _application([*endpoints.open, *endpoints.authenticated])
@@ -73,13 +76,18 @@ class Entrance:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer a request. No route takes a WebSocket."""
+        if scope["type"] == "http":
+            scope = without_session_folder(scope)
         application = await self._admit(Request(scope)) if scope["type"] == "http" else self._open
         await application(scope, receive, send)
 
     async def _admit(self, request: Request) -> ASGIApp:
         """The routes that a request may use, or its refusal."""
         given = _given_token(request)
-        has_token = bool(self._token and given and secrets.compare_digest(given.encode(), self._token.encode()))
+        path = request.scope["path"]
+        has_token = _is_token(given, self._token) or (path == "/metrics" and _is_token(given, self._metrics_token))
+        if path == "/livez" and "challenge" in request.query_params:  # a client with the token may use any host name
+            return self._open
         if refusal := await self._refuse_foreign_page(request, has_token=has_token):
             return refusal
         request.scope[USER] = user = self._logins.user(request)
@@ -88,7 +96,7 @@ class Entrance:
         allowed = self._anonymous if given is None else self._open
         if any(route.matches(request.scope)[0] is not Match.NONE for route in allowed.routes):
             return allowed
-        return await self._refuse(request, has_wrong_token=given is not None)
+        return await self._refuse(request, given)
 
     async def _refuse_foreign_page(self, request: Request, *, has_token: bool) -> Response | None:
         """Refuse what a browser sends on behalf of another site's page, which never has the token."""
@@ -107,12 +115,16 @@ class Entrance:
             return PlainTextResponse("Not Found", 404)
         return await self._pages.render("missing.html", request, {"fault": "This node has no such page."}, status=404)
 
-    async def _refuse(self, request: Request, *, has_wrong_token: bool) -> Response:
+    async def _refuse(self, request: Request, given: str | None) -> Response:
         if not _is_rpc(request) and (is_browser(request) or request.scope["path"].startswith(INBOX_PATH)):
             return await self._logins.ask_to_log_in(self._pages, request)
-        cause = "the RPC token is not this node's" if has_wrong_token else "this request needs the RPC token"
-        message = f"{cause}: {TOKEN_ADVICE}"
+        cause = "this request needs the RPC token"
         headers = {**CHALLENGE, "connection": "close"}  # the request's body stays unread
+        if given is not None:
+            is_for_metrics = _is_token(given, self._metrics_token)
+            cause = "this token opens only /metrics" if is_for_metrics else "the RPC token is not this node's"
+            headers["www-authenticate"] += ', error="invalid_token"'  # RFC 6750, section 3.1
+        message = f"{cause}: {TOKEN_ADVICE}"
         if _is_rpc(request):
             error = {"code": FORBIDDEN, "message": message}
             return JSONResponse({"jsonrpc": "2.0", "id": None, "error": error}, 401, headers)
@@ -148,21 +160,49 @@ def _given_token(request: Request) -> str | None:
     return given.strip() if kind.lower() == "bearer" else request.headers.get(TOKEN_HEADER)
 
 
+def _is_token(given: str | None, token: str | None) -> bool:
+    return bool(token and given and secrets.compare_digest(given.encode(), token.encode()))
+
+
 def token_of(home: Home) -> str:
-    """The token of a home whose node starts, made where there is none.
+    """The RPC token of a home whose node starts. It is made if there is none, and so is the token for metrics.
 
     Raises:
         HomeError: the disk is at fault.
     """
     path = home.rpc_token_file
+    token = _stored_token(path, secrets.token_hex(32), replaces=False)
+    _stored_token(path.with_name("metrics.token"), metrics_token(token), replaces=True)
+    return token
+
+
+def _stored_token(path: Path, token: str, *, replaces: bool) -> str:
+    """Write a token's file, unless it has this token, or another one that is to stay. Returns the file's token."""
+    with suppress(ForbiddenError):
+        if (stored := read_token(path)) == token or not replaces:
+            return stored
     try:
-        if path.is_file() and TOKEN.fullmatch(found := path.read_text(encoding="ascii", errors="replace").strip()):
-            return found
-        token = secrets.token_hex(32)
         write_durably(path, f"{token}\n".encode(), mode=0o600)
     except OSError as error:
-        raise HomeError(f"cannot store the RPC token in {path}: {error.strerror}") from error
+        raise HomeError(f"cannot store the token in {path}: {error.strerror}") from error
     return token
+
+
+def node_addresses(listener: tuple[str, int], host_names: Collection[str], public_url: str) -> list[str]:
+    """The addresses at which clients may send this node's token, as `address_proof` takes them.
+
+    Args:
+        listener: the IP address and the port at which a connection has arrived.
+        host_names: the setting `rpc.host_names`. Without a port, a name has the node's, or a proxy's default port.
+        public_url: the setting `dashboard.public_url`.
+    """
+    addresses = [plain_address(*listener)]
+    for authority in filter(None, (*host_names, urlsplit(public_url).netloc)):
+        parts = urlsplit(f"//{authority}")
+        host = (parts.hostname or "").rstrip(".")
+        ports = [parts.port] if parts.port else [listener[1], 80]
+        addresses += [f"https://{host}", *(plain_address(host, port) for port in ports)]
+    return addresses
 
 
 def browser_fault(host: str, origin: str | None, host_names: Collection[str] = ()) -> str | None:

@@ -2,6 +2,9 @@
 
 An address is never a login, not even the proxy's: every user of a machine has its loopback address. Every POST must
 come from the dashboard's own origin, and each action also needs a token of `dashboard.forms`.
+
+Browsers send a cookie to every port of a host (RFC 6265, section 8.5). A session therefore has the whole dashboard in a
+folder with a secret name, `/session-HEX/`, and its cookie is valid only there.
 """
 
 import ipaddress
@@ -9,10 +12,12 @@ import re
 import secrets
 import time
 from collections.abc import Awaitable, Callable
-from urllib.parse import parse_qs, quote, urlsplit
+from hashlib import sha256
+from urllib.parse import parse_qs, urlencode, urlsplit
 
 from starlette.requests import Request
 from starlette.responses import Response
+from starlette.types import Scope
 
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.settings import Dashboard
@@ -36,7 +41,12 @@ RETURN_LIFETIME_S = 1800
 
 SECRET_HEADER = "x-bflnode-proxy-secret"
 
+SESSION_FOLDER = "bflnode.session_folder"
+"""The key of a request's scope that has the name of its session's folder."""
+
 _SECRET = re.compile(r"[!-~]{32,256}")
+
+_IN_SESSION_FOLDER = re.compile(r"/(session-[0-9a-f]{32})(/.*)", re.DOTALL)
 
 _OWN_PAGE = re.compile(
     rf"{INBOX_PATH}(/(tasks|decisions)/[0-9a-f]{{1,64}}\b|/(datasets|withdraw|decisions|audit))?"
@@ -52,7 +62,7 @@ class Logins:
         """Raises `HomeError` if single sign-on is configured without a usable secret."""
         self._home, self._settings = home, settings
         self._secret = _read_secret(home, settings.proxy_secret_file) if settings.stewards else b""
-        self._sessions: dict[str, tuple[User, float]] = {}
+        self._sessions: dict[tuple[str, str], tuple[User, float]] = {}
         # Browsers do not separate cookies by port, and a testnet has several nodes on one host.
         self._cookie = f"bflnode-{home.load_account().hex()[:12]}"
         self._return_cookie = f"{self._cookie}-return"
@@ -65,7 +75,7 @@ class Logins:
         """The steward who sent a request, if any."""
         if (name := self._signed_on(request)) in self._settings.stewards:
             return User(name)
-        user, expires_s = self._sessions.get(request.cookies.get(self._cookie, ""), (None, 0.0))
+        user, expires_s = self._sessions.get(self._session_key(request), (None, 0.0))
         return user if time.monotonic() < expires_s else None
 
     def routes(self, pages: Pages, first_page: FirstPage | None = None) -> list[tuple[str, str, Handler]]:
@@ -80,6 +90,8 @@ class Logins:
             wanted = request.query_params.get("next", "")
             if self.user(request):
                 return redirect(request, await destination(wanted))
+            if SESSION_FOLDER in request.scope:  # the next login link must find the return cookie
+                return _to_login(request, next=wanted)
             response = await self._login_page(pages, request)
             if "next" in request.query_params:
                 self._set_cookie(request, response, self._return_cookie, _own_page(wanted), RETURN_LIFETIME_S)
@@ -94,8 +106,8 @@ class Logins:
             return await self._log_in(pages, request, code, destination)
 
         async def log_out(request: Request) -> Response:
-            self._sessions.pop(request.cookies.get(self._cookie, ""), None)
-            response = redirect(request, "/login")
+            self._sessions.pop(self._session_key(request), None)
+            response = _to_login(request)
             self._set_cookie(request, response, self._cookie, "", 0)
             return response
 
@@ -121,7 +133,10 @@ class Logins:
         if request.method == "POST":
             return await self._login_page(pages, request, "you are not logged in, so nothing was changed")
         wanted = _OWN_PAGE.match(request.scope["path"])
-        return redirect(request, f"/login?next={quote(wanted[0])}" if wanted else "/login")
+        return _to_login(request, next=wanted[0] if wanted else "")
+
+    def _session_key(self, request: Request) -> tuple[str, str]:
+        return request.scope.get(SESSION_FOLDER, ""), request.cookies.get(self._cookie, "")
 
     def _signed_on(self, request: Request) -> str:
         """The user whom the configured proxy names; empty for any other sender, and for an ambiguous header."""
@@ -139,16 +154,20 @@ class Logins:
     async def _log_in(
         self, pages: Pages, request: Request, code: str, destination: Callable[[str], Awaitable[str]]
     ) -> Response:
+        """Use up a code in its session's folder, which follows from the code: nobody else can choose or know it."""
+        folder = "session-" + sha256(f"folder {code}".encode(errors="replace")).hexdigest()[:32]
+        if code and request.scope.get(SESSION_FOLDER) != folder:
+            response = _to_login(request, f"/{folder}", code=code, next=request.cookies.get(self._return_cookie, ""))
+            self._set_cookie(request, response, self._return_cookie, "", 0)
+            return response
         name = None if request.method == "HEAD" else redeem_code(self._home, code)
         if name is None:
             return await self._login_page(pages, request, "this login link has been used or has expired: get a new one")
         user = User(name, secrets.token_urlsafe(32))
-        self._sessions.pop(request.cookies.get(self._cookie, ""), None)
-        self._sessions[user.session] = user, time.monotonic() + SESSION_LIFETIME_S
+        self._sessions[folder, user.session] = user, time.monotonic() + SESSION_LIFETIME_S
         self._sessions = dict(list(self._sessions.items())[-MAX_SESSIONS:])
-        response = redirect(request, await destination(request.cookies.get(self._return_cookie, "")))
+        response = redirect(request, await destination(request.query_params.get("next", "")))
         self._set_cookie(request, response, self._cookie, user.session, None)
-        self._set_cookie(request, response, self._return_cookie, "", 0)
         return response
 
     async def _login_page(self, pages: Pages, request: Request, fault: str = "") -> Response:
@@ -157,11 +176,24 @@ class Logins:
         return await pages.render("login.html", request, context, status=403 if fault or stranger else 200)
 
     def _set_cookie(self, request: Request, response: Response, name: str, value: str, age_s: int | None) -> None:
-        """Without a path, a browser limits the cookie to the folder of `/login`: the proxy's prefix, if any."""
+        """Without a path, a browser limits the cookie to the request's folder, which includes a proxy's prefix."""
         is_public = request.url.hostname == self.public_host and self._settings.public_url.startswith("https:")
         is_secure = is_public or request.headers.get("x-forwarded-proto") == "https"
         # Lax rather than Strict, so that a link in a notification opens logged in.
         response.set_cookie(name, value, age_s, path=None, secure=is_secure, httponly=True, samesite="lax")
+
+
+def without_session_folder(scope: Scope) -> Scope:
+    """An HTTP request's scope, with any session's folder moved from its path to `SESSION_FOLDER`."""
+    match = _IN_SESSION_FOLDER.fullmatch(scope["path"])
+    return scope if match is None else {**scope, SESSION_FOLDER: match[1], "path": match[2]}
+
+
+def _to_login(request: Request, folder: str = "", **parameters: str) -> Response:
+    """Redirect to the login page outside all sessions, or in one session's folder. Empty parameters are left out."""
+    up = "/.." if SESSION_FOLDER in request.scope else ""
+    query = urlencode({name: value for name, value in parameters.items() if value}, safe="/")
+    return redirect(request, f"{up}{folder}/login?{query}".removesuffix("?"))
 
 
 def _same_origin(pages: Pages, handler: Handler) -> Handler:

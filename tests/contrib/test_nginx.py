@@ -17,6 +17,7 @@ import trio
 
 from bflnode.node.api.client import RpcClient, fetch_model
 from bflnode.node.api.errors import RpcError, UnreachableError
+from bflnode.node.api.token import token_for_url
 from bflnode.node.dashboard.login_links import create_code
 from bflnode.node.rpc.server import serve
 from tests.node.nodes import opened, small_network
@@ -55,15 +56,18 @@ def check_dashboard(origin: str, code: str) -> None:
         statuses = {path: browser.get(base + path).status_code for path in ("", "tasks", "model", "metrics", "livez")}
         assert statuses == {"": 401, "tasks": 401, "model": 401, "metrics": 200, "livez": 200}
         assert browser.get(base, headers={"accept": "text/html"}, follow_redirects=True).url.path == "/bflnode/login"
-        assert str(browser.get(f"{base}login?code={code}", follow_redirects=True).url).startswith(base)
+        landed = browser.get(f"{base}login?code={code}", follow_redirects=True).url
+        assert landed.path.startswith("/bflnode/session-")
+        base += landed.path.split("/")[2] + "/"
         assert {cookie.secure for cookie in browser.cookies.jar} == {True}
         page = browser.get(base, headers={"origin": origin}).raise_for_status().text
         links = set(re.findall(r'(?:href|src)="(?!data:)([^"]*)"', page))
         assert links
-        for link in (*links, "metrics", "livez/"):
+        for link in (*links, "metrics"):
             url = urljoin(base, link)
             assert url.startswith(base)
             assert str(browser.get(url, follow_redirects=True).raise_for_status().url).startswith(base)
+        assert browser.get(f"{base}livez/", follow_redirects=True).url.path == "/bflnode/livez"
         assert browser.get(base, headers={"origin": "https://other.example.org"}).status_code == 403
 
 
@@ -88,7 +92,7 @@ async def test_rpc_and_dashboard_work_with_tls_a_host_name_and_a_prefix(
             monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "certificate.pem"))
             with RpcClient(url) as client, pytest.raises(RpcError, match="needs the RPC token"):
                 client.call("status")
-            token = home.rpc_token_file.read_text().strip()
+            token = token_for_url(home.rpc_token_file)
             with RpcClient(f"{url}/", token) as client:
                 assert client.call("ban", target="192.0.2.7")["target"] == "192.0.2.7"
             expected = fetch_model(rpc, token, identifier=model)

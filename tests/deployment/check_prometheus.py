@@ -54,6 +54,6 @@ def test_only_a_copy_of_the_token_adds_the_private_series(folder, no_network, ha
                 wait_for_url(f"{RPC_URL}/livez", node)
                 assert "Permission denied" in attempt(*NOBODY, "cat", home / "run/rpc.token").stderr
                 if is_first and has_token:
-                    run("install", "-m", "400", "-o", "65534", home / "run/rpc.token", etc / "bflnode.token")
+                    run("install", "-m", "400", "-o", "65534", home / "run/metrics.token", etc / "bflnode.token")
                 names = scraped_after(time.time())
             assert ("bflnode_ready" in names, "bflnode_balance_microtokens" in names) == (True, has_token)

@@ -298,6 +298,14 @@ def test_a_login_link_opens_from_its_private_file(chromium: Any, network: Networ
 
     page.goto(write_redirect(home, f"{address(network)}/login?code={create_code(home)}").as_uri())
     page.get_by_role("button", name="Log out").wait_for()
+    page.wait_for_load_state()
+
+    # A bookmark lacks the session's folder.
+    page.goto(f"{address(network)}/members")
+    page.wait_for_url("**/session-*/members")
+    page.get_by_role("button", name="Log out").click()
+    page.wait_for_function("localStorage.length == 0 && location.pathname == '/login'")
+    assert page.locator("h1").inner_text() == "Log in to node0"
     page.close()
 
 

@@ -5,6 +5,7 @@ oauth2-proxy, behind nginx too. The configurations are the documented ones.
 """
 
 import json
+import re
 import zipfile
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -96,7 +97,8 @@ def test_stewards_go_from_a_notification_to_an_approved_task_and_its_result(clin
         if node != "north":
             assert page.locator("h1").inner_text() == f"Log in to {node}"
             page.goto(cli(node, "page", "--no-open")["login"])
-        assert (page.url, page.locator("h1").inner_text()) == (url, f"Task 1 ({NAME}) needs your decision")
+        assert re.sub(r"/session-\w+", "", page.url) == url
+        assert page.locator("h1").inner_text() == f"Task 1 ({NAME}) needs your decision"
         assert "age > 50: keeps" in page.locator("main").inner_text()
         page.get_by_label("I accept that exact sums").check()
         page.get_by_role("button", name="Approve task").click()
@@ -116,9 +118,11 @@ def test_stewards_go_from_a_notification_to_an_approved_task_and_its_result(clin
         assert (last["task"], last["actor"], last["consents"]) == (task, actor, ["exact"])
 
     page.goto(url := link("south", "task-waiting"))
-    assert {one["path"] for one in page.context.cookies(url) if "oauth2" not in one["name"]} == {"/bflnode"}
+    page.wait_for_url("**/bflnode/session-*/steward/tasks/*")
+    session = page.url.partition("/steward/")[0]
+    assert any(session.endswith(one["path"]) and "session-" in one["path"] for one in page.context.cookies(page.url))
     page.get_by_role("button", name="Log out").click()
-    page.wait_for_url("**/bflnode/login")
+    page.wait_for_function("localStorage.length == 0 && location.pathname == '/bflnode/login'")
     page.goto(url)
     assert (page.locator("h1").inner_text(), complaints) == ("Log in to south", [])
 

@@ -2,7 +2,8 @@
 
 import json
 import re
-from contextlib import asynccontextmanager
+import socket
+from contextlib import asynccontextmanager, contextmanager
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 from urllib.request import url2pathname
@@ -26,6 +27,7 @@ from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.public import PUBLIC_METHODS, PUBLIC_PAGES
 from bflnode.node.rpc.server import make_application
 from bflnode.storage.home_lock import HomeLock
+from tests.node.api.test_rpc_client import serving
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import by_program, opened
 from tests.node.rpc.answering import answering
@@ -53,6 +55,13 @@ async def entered(home, *, is_public=False):
         transport = httpx.ASGITransport(application, client=("127.0.0.1", 1))
         async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1") as http:
             yield node, application, http
+
+
+async def log_in(http, home):
+    """Open a login link, and go on in the session's folder."""
+    page = await http.get("/login", params={"code": create_code(home)}, follow_redirects=True)
+    http.base_url = re.match(r".*/session-\w+/", str(page.url))[0]
+    return page
 
 
 def call(method, **params):
@@ -95,17 +104,51 @@ async def test_only_the_token_is_a_credential_for_methods(home):
             refused = await http.post("/", json=ban, headers={"authorization": given})
             assert (refused.status_code, refused.json()["error"]["code"]) == (401, FORBIDDEN)
             assert "run/rpc.token from the node's home in --rpc-token-file" in refused.text
+            assert ('error="invalid_token"' in refused.headers["www-authenticate"]) == ("Bearer" in str(given))
 
         home.run.mkdir(exist_ok=True)
         reset_codes(home)
         assert (await http.get("/me", headers={"accept": "text/html"})).headers["location"] == "./login?next=/me"
-        await http.get("/login", params={"code": create_code(home)})
+        await log_in(http, home)
         assert (await http.get("/me")).status_code == 200
         assert [(await http.post(path, json=ban)).status_code for path in ("/", "/%0A")] == [401, 401]
         assert node.network.banned() == ()
 
         for headers in (BEARER, {"authorization": f"bearer  {TOKEN}"}, {"x-bflnode-token": TOKEN}):
             assert (await http.post("/", json=ban, headers=headers)).json()["result"]["target"] == "192.0.2.9"
+
+
+async def test_a_sessions_cookie_goes_only_to_its_secret_folder_and_opens_nothing_else(home):
+    async with entered(home) as (_, _, http):
+        home.run.mkdir(exist_ok=True)
+        reset_codes(home)
+        chosen = "/session-" + "0" * 32  # by somebody who then waits for the cookie at another port
+        await http.get(f"{chosen}/login", params={"code": create_code(home)}, follow_redirects=True)
+        [cookie] = http.cookies.jar
+        assert (await http.get(f"{cookie.path}/me")).status_code == 200
+
+        for path in ("", chosen):
+            assert "cookie" not in http.build_request("GET", f"http://127.0.0.1:6006{path}/").headers
+            assert (
+                await http.get(f"{path}/me", headers={"cookie": f"{cookie.name}={cookie.value}"})
+            ).status_code == 401
+        http.cookies.clear()
+        assert (await http.get(f"{cookie.path}/me")).status_code == 401
+
+
+async def test_the_token_for_prometheus_opens_only_the_metrics(home):
+    async with running(home) as asked, httpx.AsyncClient(base_url=asked.url, trust_env=False) as http:
+        path = home.run / "metrics.token"
+        scraper = {"authorization": f"Bearer {read_token(path)}"}
+        assert path.stat().st_mode & 0o777 == 0o600
+        assert "bflnode_home_bytes" in (await http.get("/metrics", headers=scraper)).text
+        refusals = [await http.get(page, headers=scraper) for page in ("/", "/me", "/model")]
+        refusals.append(await http.post("/", json=call("head"), headers=scraper))
+    assert {(one.status_code, "opens only /metrics" in one.text) for one in refusals} == {(401, True)}
+
+    home.rpc_token_file.unlink()
+    token_of(home)
+    assert read_token(path) not in scraper["authorization"]
 
 
 async def test_probes_and_metrics_name_no_task_without_the_token(tmp_path):
@@ -175,6 +218,98 @@ async def test_clients_of_a_url_send_only_the_token_that_they_were_given(home, m
 
     async with running(home) as asked:
         await trio.to_thread.run_sync(ask, asked.url)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_token_file_is_read_as_an_editor_has_saved_it_unless_it_is_large(tmp_path, encoding):
+    path = tmp_path / "token"
+    path.write_text(f"{TOKEN}\r\n", encoding)
+    assert read_token(path) == TOKEN
+    path.write_text(TOKEN + "\n" * 2000, encoding)
+    with pytest.raises(ForbiddenError, match="has more than 1024 bytes"):
+        read_token(path)
+
+
+@contextmanager
+def forwarding(target):
+    """A server that passes each request on to `target["url"]`, and records the Authorization headers."""
+
+    def forward(handler):
+        body = handler.rfile.read(int(handler.headers["content-length"] or 0))
+        del handler.headers["content-length"]
+        url, headers = target["url"] + handler.path, dict(handler.headers)
+        answer = httpx.request(handler.command, url, content=body, headers=headers, trust_env=False)
+        challenge = {"www-authenticate": answer.headers.get("www-authenticate", "")}
+        handler.reply(answer.content, answer.status_code, **challenge)
+
+    with serving(forward) as server:
+        yield server
+
+
+def ask_in_every_way(url, home, folder):
+    """The errors of all kinds of clients of a URL."""
+    commands = ["status"], ["health"], ["snapshot", "create"], ["model", "get", "-o", folder / "model"]
+    errors = [complaint(run(*command, "--rpc", url, "--home", home.root), 1) for command in commands]
+    with pytest.raises(ForbiddenError) as by_reader, reader.connect(url) as node:
+        node.status()
+    with pytest.raises(ForbiddenError) as by_download:
+        fetch_model(f"{url}/model", token_for_url())
+    return [" ".join(str(error).split()) for error in (*errors, by_reader.value, by_download.value)]
+
+
+async def test_a_server_that_forwards_the_challenge_gets_the_token_only_if_the_node_lists_it(home, monkeypatch):
+    monkeypatch.setenv(TOKEN_VARIABLE, str(home.rpc_token_file))
+    target = {}
+    with forwarding(target) as stranger, forwarding(target) as tunnel:
+        change_settings(home, {"rpc": {"host_names": [tunnel.address]}})
+        async with running(home) as asked:
+            target["url"] = asked.url
+            errors = await trio.to_thread.run_sync(ask_in_every_way, stranger.url, home, home.root)
+            assert (await trio.to_thread.run_sync(read, "status", "--rpc", tunnel.url))["running"]
+
+    assert all(f'add "{stranger.address}" to the node\'s rpc.host_names' in error for error in errors), errors
+    assert {one["login"] for one in stranger.seen} == {None}
+
+
+async def test_a_token_is_not_sent_to_another_node_and_only_a_default_one_is_left_out(home, tmp_path, monkeypatch):
+    (path := tmp_path / "token").write_text(TOKEN)
+    change_settings(home, {"rpc": {"public_queries": True}})
+
+    def ask(url):
+        with reader.connect(url, token_file=path) as node, pytest.raises(ForbiddenError, match="is not the node of"):
+            node.head()
+        monkeypatch.setenv(TOKEN_VARIABLE, str(path))
+        assert read("chain", "head", "--rpc", url)["height"] >= 0  # a wrong token would be refused
+
+    async with running(home) as asked:
+        await trio.to_thread.run_sync(ask, asked.url)
+
+
+async def test_an_unlisted_host_name_is_looked_up_only_for_the_proof(home, monkeypatch):
+    resolve, names = socket.getaddrinfo, []
+
+    def look_up(name, *rest, **named):
+        names.append(name)
+        return resolve("127.0.0.1", *rest, **named)
+
+    async with running(home) as asked:
+        monkeypatch.setattr(socket, "getaddrinfo", look_up)
+        with RpcClient(asked.url.replace("127.0.0.1", "node.test"), token_for_url(home.rpc_token_file)) as client:
+            await trio.to_thread.run_sync(client.head)
+    assert names == ["node.test", "127.0.0.1"]
+
+
+async def test_a_missing_token_file_needs_a_restart_but_an_open_client_goes_on(home):
+    def ask():
+        with reader.connect(home.root) as node:
+            node.head()
+            home.rpc_token_file.unlink()
+            node.head()
+        return [complaint(run(command, "--home", home.root), 1) for command in ("status", "health")]
+
+    async with opened([home]) as [node]:
+        errors = await by_program(node, ask)
+    assert all("restart its service" in " ".join(error.split()) for error in errors), errors
 
 
 def test_a_homes_client_sends_nothing_to_the_next_holder_of_its_nodes_port(home):

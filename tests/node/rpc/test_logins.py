@@ -23,6 +23,7 @@ from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import make_application
 from tests.node.nodes import by_command, running, until_done
 from tests.node.privacy.sites import SCHEMA, founded
+from tests.node.rpc.test_access import log_in
 
 LOCAL, PUBLIC, SECRET, TOKEN = "http://127.0.0.1", "https://node.example.org", "s" * 32, "a" * 64
 PROXY = {"x-bflnode-proxy-secret": SECRET, "x-forwarded-user": "ada"}
@@ -68,7 +69,7 @@ async def test_only_a_fresh_link_or_the_configured_proxy_logs_in(tmp_path, monke
     async with stewarded(tmp_path) as (node, browser):
 
         async def is_in(client):
-            return (await client.get("/steward/datasets")).url.path == "/steward/datasets"
+            return (await client.get("/steward/datasets")).url.path.endswith("/steward/datasets")
 
         twice = httpx.Headers([*PROXY.items(), ("x-forwarded-user", "bo")])
         for refused in (
@@ -88,12 +89,13 @@ async def test_only_a_fresh_link_or_the_configured_proxy_logs_in(tmp_path, monke
 
         owner, code = browser(), create_code(node.home)
         assert "north" in (await owner.get("/steward/audit/report.json")).text
-        assert (await owner.get("/login", params={"code": code})).url.path == "/steward/audit"
+        landed = await owner.get("/login", params={"code": code})
+        folder = re.fullmatch(r"(/session-\w+)/steward/audit", landed.url.path)[1]
         assert (await browser().get("/login", params={"code": code})).status_code == 403
         copied = browser({"cookie": "; ".join(f"{name}={value}" for name, value in owner.cookies.items())})
-        assert (await copied.get("/steward", follow_redirects=False)).status_code == 200
-        await owner.post("/logout")
-        assert (await copied.get("/steward", follow_redirects=False)).status_code == 303
+        assert (await copied.get(f"{folder}/steward", follow_redirects=False)).status_code == 200
+        assert (await owner.post(f"{folder}/logout")).url == f"{LOCAL}/login"
+        assert (await copied.get(f"{folder}/steward", follow_redirects=False)).status_code == 303
 
         code = create_code(node.home)
         os.utime(next(node.home.logins.iterdir()), (0, 0))
@@ -101,15 +103,14 @@ async def test_only_a_fresh_link_or_the_configured_proxy_logs_in(tmp_path, monke
         await owner.get("/login", params={"next": "//other.example.org"})
         link = (await command(node, "page", "--no-open")).stderr.split()[-1]
         assert link.startswith(f"{PUBLIC}/node/login?code=")
-        assert (await owner.post("/login", data={"link": link})).url == f"{LOCAL}/steward"
-
-        assert "Nothing needs your attention" in (await owner.get("/steward")).text
-        assert (await browser().get("/login", params={"code": create_code(node.home)})).url.path == "/"
+        inbox = await owner.post("/login", data={"link": link})
+        assert re.fullmatch(rf"{LOCAL}/session-\w+/steward", str(inbox.url))
+        assert "Nothing needs your attention" in inbox.text
+        assert re.fullmatch(r"/session-\w+/", (await log_in(browser(), node.home)).url.path)
 
         monkeypatch.setattr("bflnode.node.rpc.logins.SESSION_LIFETIME_S", 0)
         expired = browser()
-        answer = await expired.get("/login", params={"code": create_code(node.home)}, follow_redirects=False)
-        assert answer.status_code == 303
+        await log_in(expired, node.home)
         assert expired.cookies
         assert not await is_in(expired)
 

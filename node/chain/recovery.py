@@ -22,7 +22,7 @@ from bflnode.storage.unfinished_write import drop_unfinished_write
 
 from .live import Chain
 from .rollback import ROLLED_BACK
-from .stored import has_store, open_store
+from .stored import has_opened_wal, has_store, open_store
 
 _log = logging.getLogger(__name__)
 
@@ -38,7 +38,7 @@ def open_chain(home: Home, account: AccountId) -> ChainStore:
         CorruptStore: it is damaged and isn't moved aside, because nobody else may have it, or for the fourth time.
         StorageError: the disk is at fault, or not mounted.
     """
-    if not has_store(home, may_refill=True) and home.signer_wal.exists():
+    if not has_store(home, may_refill=True) and has_opened_wal(home):
         _log.warning(
             "the chain %s is missing, although this node has run: it is fetched from peers again. If no peer has it, "
             "stop the node, and put the old folder in place of the new one or run `bflnode chain import`",

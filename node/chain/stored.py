@@ -47,7 +47,7 @@ def has_store(home: Home, *, may_refill: bool = False) -> bool:
         StorageError: the disk is at fault.
     """
     with disk_errors(home.chain, "looking for the chain"):
-        has_run = is_regular_file(home.signer_wal)
+        has_run = has_opened_wal(home)
         for path in (home.chain.parent, home.chain):
             if path.is_symlink() and not path.exists():
                 raise _unmounted(path, f"this link leads to {path.readlink()}, which does not exist", "link")
@@ -63,6 +63,12 @@ def has_store(home: Home, *, may_refill: bool = False) -> bool:
         )
         raise LostChainError(home.chain, "the chain is missing, although this node has run", remedy)
     return False
+
+
+def has_opened_wal(home: Home) -> bool:
+    """Whether a node has run on a home. `init` with an old key creates an empty signer WAL, but not its lock."""
+    wal = home.signer_wal
+    return is_regular_file(wal) and (wal.stat().st_size > 0 or is_present(wal.with_name(f"{wal.name}.lock")))
 
 
 def _unmounted(path: Path, cause: str, kind: str) -> LostChainError:

@@ -13,6 +13,7 @@ from bflnode.node.diagnosis.stored_copies import stored_copy_checks
 from bflnode.storage.signer_wal import SignerWal
 from tests.consensus.harness import Harness
 from tests.node.command_line import complaint, read, run
+from tests.node.nodes import small_network
 from tests.node.stored_homes import home_of, home_with
 
 BLOCKS = 3
@@ -89,6 +90,22 @@ def test_a_chain_that_is_being_fetched_again_is_not_vouched_for(home: Home, capl
     for command in CHECKS:
         assert "no block" in complaint(run(*command.split(), "--home", home.root), 1), command
     assert verdicts(home) == [("stored-chain", "warning")]
+
+
+def test_a_home_that_was_rebuilt_from_its_key_has_lost_no_chain(tmp_path: Path) -> None:
+    [home] = small_network(tmp_path).homes
+    place = ("--home", tmp_path / "rebuilt")
+    peer = "/ip4/127.0.0.1/tcp/1/p2p/12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA"
+    read("init", "--genesis", home.genesis_file, "--account-key", home.account_key_file, "--peer", peer, *place)
+    rebuilt = Home(tmp_path / "rebuilt")
+    assert rebuilt.signer_wal.exists()
+    assert read("status", *place)["height"] == 0
+    read("data", "list", *place)
+
+    SignerWal(
+        rebuilt.signer_wal, rebuilt.load_account_key(), home.load_genesis().chain_id
+    ).close()  # as a follower does
+    assert "although this node has run" in complaint(run("status", *place), 1)
 
 
 def test_a_new_home_answers_from_its_genesis_and_gets_no_store(harness: Harness, tmp_path: Path) -> None:

@@ -39,6 +39,10 @@ _KEY_BYTES, _NONCE_BYTES, _BLOCK_BYTES = 32, 12, 16
 Buffer = bytes | bytearray | memoryview
 
 
+class DamagedRecordError(IOException):
+    """A record fails its authentication: something on the path has changed its bytes."""
+
+
 class RecordCipher(Protocol):
     """One direction of a connection. It has state, so each record passes it once and in order."""
 
@@ -180,11 +184,11 @@ class RecordReader:
     def _open_length(self, sealed: Buffer) -> int:
         size_bytes = self._cipher.open_length(sealed)
         if not TAG_BYTES <= size_bytes <= self._cipher.max_plain_bytes + TAG_BYTES:
-            raise IOException(f"a message is forged: it announces {size_bytes} bytes")
+            raise DamagedRecordError(f"a message is forged: it announces {size_bytes} bytes")
         return size_bytes
 
     def _open_body(self, sealed: Buffer) -> bytes:
         try:
             return self._cipher.open_body(sealed)
         except InvalidTag as error:
-            raise IOException("a message is forged") from error
+            raise DamagedRecordError("a message is forged") from error

@@ -32,7 +32,7 @@ from multiaddr import Multiaddr
 
 from .failures import LIBRARY_FAILURES, shielded
 from .memory import ConnectionMemory
-from .records import MAX_PLAIN_BYTES
+from .records import MAX_PLAIN_BYTES, DamagedRecordError
 from .secure_channel import SecureChannel
 
 logger = logging.getLogger(__name__)
@@ -447,6 +447,12 @@ class YamuxConnection(IMuxedConn):
                     self._take(messages.pop())
                 if self._channel.held_bytes:
                     self.hold(0)
+        except DamagedRecordError:
+            logger.warning(
+                "closed the connection to %s, because damaged or forged data arrived: if this recurs, check the "
+                "network and any proxy between the nodes",
+                self.peer_id,
+            )
         except LIBRARY_FAILURES as failure:
             logger.debug("connection to %s: %r", self.peer_id, failure)
         self.abandon()

@@ -119,6 +119,15 @@ async def test_large_records_are_used_only_if_both_sides_offer_them(monkeypatch,
         assert {one._cipher._network_key.hex() for one in channels} == {network_key or ""}
 
 
+async def test_damaged_data_is_logged_as_a_warning(caplog):
+    async with pair() as (first, _, second, _):
+        sender = connection_to(first, second)._channel
+        length, body = sender._cipher.seal(bytes(100))
+        sender._write([length, bytes(len(body))])
+        await eventually(lambda: "damaged or forged data" in caplog.text)
+    assert {one.levelname for one in caplog.records if "damaged" in one.message} == {"WARNING"}
+
+
 @pytest.mark.usefixtures("with_aes")
 async def test_an_unfinished_record_counts_as_memory_and_as_a_sign_of_life():
     async with pair() as (first, _, second, _):

@@ -400,7 +400,7 @@ def _no_quorum(facts: HealthSnapshot, since: str) -> Finding | None:
     if relays := sorted({voter.lost_relay for voter in missing if voter.lost_relay}):
         whose = f"the operator{'s' * (len(relays) > 1)} of {listed(relays)}"
         remedy = f"start {listed(relays)} again; to end this dependence, {OWN_ADDRESSES}"
-    elif not any(voter.is_connected for voter in facts.others):
+    elif 2 * sum(voter.is_connected for voter in facts.others) < len(facts.others):  # some time out later than others
         whose = f"this machine, or {whose}"
         remedy = f"{remedy}; if all is well there, check this machine's network"
     return Finding(Cause.NO_QUORUM, whose, text, remedy, goes_on)
@@ -438,7 +438,10 @@ def _unknown(facts: HealthSnapshot, since: str) -> Finding:
         f"{since}: enough validators have voted, but they have not reached consensus on block {facts.height + 1}, now "
         f"in round {facts.round}. Their connections may be slow, or may have broken since they voted"
     )
-    remedy = "`bflnode doctor` tests each connection; also look for warnings in the logs of several validators"
+    remedy = (
+        "check this machine's network with `bflnode doctor`, which tests each connection; also look for warnings in "
+        "the logs of several validators"
+    )
     goes_on = "timeouts grow with each round, so a slow network recovers automatically"
     return Finding(Cause.STANDSTILL, "the network between the validators", text, remedy, goes_on)
 

@@ -55,12 +55,13 @@ def test_missing_stake_is_that_of_the_finding_about_the_quorum() -> None:
 
 def test_validators_that_are_away_are_named_with_their_stake_and_since_when() -> None:
     finding = only(with_others(LATE, away(25.4), away(None)))
-    assert (finding.cause, finding.whose) == (Cause.NO_QUORUM, "the operators of aaaaaaaaaaaa and bbbbbbbbbbbb")
+    assert finding.cause is Cause.NO_QUORUM
+    assert finding.whose == "this machine, or the operators of aaaaaaaaaaaa and bbbbbbbbbbbb"
     assert str(finding) == (
         "no new block for 24 s, although one is due: validators with 50 % of the stake are voting, and more than two "
         "thirds are needed. Missing are aaaaaaaaaaaa (25 %, away, last seen 25 s ago) and bbbbbbbbbbbb (25 %, away, "
-        "not seen yet): their operators have to start them, or run `bflnode health` there; the chain resumes "
-        "automatically once enough validators vote"
+        "not seen yet): their operators have to start them, or run `bflnode health` there; if all is well there, "
+        "check this machine's network; the chain resumes automatically once enough validators vote"
     )
 
 

@@ -76,7 +76,10 @@ class ForkedWorker:
     async def wait(self) -> str:
         """Wait until it has ended; how it ended is known to the launcher alone, which reaps it."""
         await trio.lowlevel.wait_readable(self._process)
-        return "see the launcher's log for its exit status"
+        return (
+            "run/launcher.log in the testnet's folder has its exit status; -9 means that it was killed by a user, or "
+            "by the kernel for lack of memory"
+        )
 
 
 def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:

@@ -31,7 +31,8 @@ def _skip_idle_collections() -> None:
 
     gc.callbacks.append(restore)
     gc.set_threshold(STARTUP_OBJECTS)
-    atexit.register(gc.freeze)
+    # Triton, which an export with a CUDA build of torch loads, reports its uncollected objects as leaks.
+    atexit.register(lambda: gc.unfreeze() if "triton" in sys.modules else gc.freeze())
 
 
 if __name__ == "__main__":

@@ -111,7 +111,7 @@ class CodingCheck:
         # A rare code next to the listed ones is what `other` is for.
         if lacks_level and (rows >= FEWEST or not has_other) and (shift := self._shift(name, own, column.levels)):
             # Like another unit, a shift changes the meaning of valid cells, so it also stops a prediction.
-            yield replace(shift, is_serious=is_training or are_many(rows, known))
+            yield replace(shift, is_serious=is_training or are_many(rows, known) or not (known or has_other))
             return
         if not strange:
             if not known:
@@ -120,7 +120,7 @@ class CodingCheck:
         named = listed(column.levels)
         if meant := guessing.values(strange, column.levels):
             text = f"has {counts_text(strange)}, but the schema has {named}. Do they mean the same?"
-            may_refuse = is_training or (len(unlisted) > 1 and not known)  # a recoding of the whole column
+            may_refuse = is_training or not known
             is_serious = may_refuse and (lacks_level or not has_other or self._recurs(own, strange))
             yield Finding(name, text, _lines(name, meant), is_serious, guessing.are_safe_values(meant))
             return
@@ -136,8 +136,9 @@ class CodingCheck:
             else:
                 is_serious = are_many(rows, known) or self._recurs(own, strange)
         if not is_training:
-            # A task may list fewer levels than a site's dictionary, so training may have had these values too.
-            is_serious = False
+            # A task may list fewer levels than a site's dictionary, so training may have had these values too. Without
+            # any known value the column is coded differently, unless a few rows all belong to `other`.
+            is_serious = not known and (rows >= FEWEST or not has_other)
         mapped = self._mapping.value.get(name, {})
         mistyped = [value for value in strange if value in mapped]  # mapped, but to no level
         if is_serious and not mistyped:

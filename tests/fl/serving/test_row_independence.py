@@ -38,9 +38,10 @@ CELLS = {
 """Each column's cells. Their shares in a batch change the types, codes and codings that an import would guess."""
 
 NAMES = [column.name for column in CELLS]
-# A batch with only "ja" and "none" is a recoding, which is refused.
-DRAWN_CELLS = [st.sampled_from([cell for cell in cells if cell != "none"]) for cells in CELLS.values()]
-ROWS = st.lists(st.tuples(*DRAWN_CELLS, st.integers(1, 6)), min_size=2, max_size=6).map(
+KNOWN_ROW = tuple(cells[0] for cells in CELLS.values())
+"""Ends every batch, because a column without any known value is refused."""
+
+ROWS = st.lists(st.tuples(*map(st.sampled_from, CELLS.values()), st.integers(1, 6)), min_size=2, max_size=6).map(
     lambda rows: [row[:-1] for row in rows for _ in range(row[-1])]
 )
 
@@ -96,24 +97,24 @@ def batches(draw, count):
 @given(ROWS, st.integers(1, 3), st.integers(1, 2), st.data())
 def test_a_rows_prediction_is_the_same_in_every_batch(folder, name, form, rows, classes, version, data):
     model = table_model(folder, name, classes, version)
-    whole = model.outputs(TABLE_FORMS[form](rows, folder))
+    whole = model.outputs(TABLE_FORMS[form]([*rows, KNOWN_ROW], folder))
     for batch in data.draw(batches(len(rows))):
-        found = model.outputs(TABLE_FORMS[form]([rows[index] for index in batch], folder))
-        np.testing.assert_allclose(found, whole[batch], rtol=1e-5, atol=1e-4)
+        found = model.outputs(TABLE_FORMS[form]([*(rows[index] for index in batch), KNOWN_ROW], folder))
+        np.testing.assert_allclose(found[:-1], whole[batch], rtol=1e-5, atol=1e-4)
 
 
 @pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize("column", CELLS, ids=NAMES)
-def test_a_cell_is_read_alike_whether_it_is_rare_frequent_or_alone(column, version, tmp_path):
+def test_a_cell_is_read_alike_whether_it_is_rare_or_frequent(column, version, tmp_path):
     schema, cells = replace(schema_of(2, (column,)), version=version), CELLS[column]
 
     def inputs(batch):
         return load_rows(text_file([("A", cell) for cell in batch], tmp_path, names=["id", column.name]), schema).inputs
 
     for cell in cells:
-        alone = inputs([cell])[0].tolist()
-        for batch in [cell] * 5, [cell, *cells[:2] * 20], [*[cell] * 9, *cells[:2] * 5], [cell, *cells]:
-            assert inputs(batch)[0].tolist() == alone, batch
+        rare = inputs([cell, cells[0]])[0].tolist()
+        for batch in [*[cell] * 5, cells[0]], [cell, *cells[:2] * 20], [*[cell] * 9, *cells[:2] * 5], [cell, *cells]:
+            assert inputs(batch)[0].tolist() == rare, batch
 
 
 def test_a_suspected_code_is_a_value_with_a_warning(tmp_path):
@@ -145,6 +146,35 @@ def test_a_column_with_only_other_words_for_its_levels_is_refused_until_they_are
 
     (tmp_path / "new.toml").write_text('value.smoker.Y = "yes"\nvalue.smoker.N = "no"')
     assert inputs("Y", "N", "N").tolist() == inputs("yes", "no", "no").tolist()
+
+
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize(
+    ("column", "cells", "meant"),
+    [
+        (
+            CategoryColumn(name="x", levels=("F", "D", "U")),
+            ["alert", "", "drowsy", "alert"],
+            {"alert": "F", "drowsy": "D"},
+        ),
+        (CategoryColumn(name="x", levels=("F", "D", "other")), ["alert"] * 3, {"alert": "F"}),
+        (CategoryColumn(name="x", levels=("F", "M")), ["male"], {"male": "M"}),
+        (CategoryColumn(name="x", levels=("F", "M", "other")), ["male"], {"male": "M"}),
+        (CategoryColumn(name="x", levels=("F", "M")), ["d"], {"d": ""}),
+    ],
+)
+def test_a_column_without_any_known_value_is_refused_until_it_is_mapped(column, cells, meant, version, tmp_path):
+    schema = replace(schema_of(2, (column,)), version=version)
+
+    def inputs(batch):
+        return load_rows(text_file([("A", one) for one in batch], tmp_path, names=["id", "x"]), schema).inputs.tolist()
+
+    expected = inputs([meant.get(cell, cell) for cell in cells])
+    with pytest.raises(MisfitError, match=cells[0]):
+        inputs(cells)
+
+    (tmp_path / "new.toml").write_text("\n".join(f'value.x.{cell} = "{level}"' for cell, level in meant.items()))
+    assert inputs(cells) == expected
 
 
 @pytest.mark.parametrize(

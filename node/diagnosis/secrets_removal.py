@@ -86,6 +86,7 @@ def _secrets(home: Home) -> Iterator[bytes]:
         if path.is_file() and path not in (home.configuration_file, home.genesis_file):
             yield from _content(path)
     yield from _content(home.rpc_token_file)
+    yield from _content(home.rpc_token_file.with_name("metrics.token"))
     if home.configuration_file.is_file():
         # Where it can't be read, nobody has read secrets from it either.
         with suppress(ValueError):

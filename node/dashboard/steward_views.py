@@ -11,6 +11,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import format_record
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.actions.prediction.downloads import served_file, shared_file
+from bflnode.node.actions.prediction.results import discard_damaged
 from bflnode.node.api.dataset_choice import choice_text
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import ENDED, OPEN, Result, Task, TaskLine
@@ -215,6 +216,8 @@ class StewardViews:
         """The file of a task's global model or a cluster's, by default after the last round."""
         task = self._reader.task(reference)
         found, name = self._result(task, number, cluster)
+        if discard_damaged(self._home, found):
+            found, name = self._result(task, number, cluster)  # the node fetches it again
         if not (found["is_stored"] or "withheld" in found):
             raise InspectionError("the node is still looking for the model among its peers: try again in a minute")
         return name, shared_file(self._home, found)

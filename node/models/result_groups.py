@@ -96,6 +96,17 @@ def choice_refusal(task: Task, groups: Sequence[Group], number: int = 0) -> str:
     )
 
 
+def outsider_refusal(task: Task, groups: Sequence[Group], model: str) -> str:
+    """As `choice_refusal`, for a site that can get only one model: the others are withheld, or are a single site's."""
+    chosen = f"--task {task.number} --id {model[:12]}"
+    return (
+        f"the sites of task {task.number} have different models, and this site is in none of their groups: "
+        f"{clusters_text(groups)}. Model {model[:12]} can be useless here, so wait until this site has trained in a "
+        f"task, or score it on your data with `bflnode model eval {chosen}`. Only if it scores well enough, give the "
+        f"same options to `bflnode model predict`, or write it with `bflnode model get {chosen} -o FILE`"
+    )
+
+
 def _group(cluster: int, model: BlobId, number: int, result: BlobId) -> Group:
     is_result = model == result
     return {

@@ -9,7 +9,7 @@ from bflnode.fl.models.model_file import ModelDescription, ModelFileError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors, parse
 
-from .model_files import checked_model, complete_description, read_model_file, task_model_of
+from .model_files import checked_model, complete_description, content_id, read_model_file, task_model_of
 
 
 def read_table_model(found: Mapping[str, Any]) -> tuple[Tensors, Schema]:
@@ -20,7 +20,12 @@ def read_table_model(found: Mapping[str, Any]) -> tuple[Tensors, Schema]:
         OSError, ValueError: a file cannot be read.
     """
     schema = Schema.from_bytes(complete_description(found, ()).schema.encode())
-    return parse(Path(found["path"]).read_bytes(), task_model_of(found).table), schema
+    weights = Path(found["path"]).read_bytes()
+    if content_id(weights) != found["id"]:
+        raise ValueError(
+            f"its file is damaged, and `bflnode model eval --task {found['task_number']}` fetches it again"
+        )
+    return parse(weights, task_model_of(found).table), schema
 
 
 def read_exported_table_model(path: Path, kinds: Sequence[str]) -> tuple[Tensors, Schema, ModelDescription]:

@@ -76,6 +76,7 @@ from bflnode.node.models.result_groups import (
     final_groups,
     group_origin,
     group_remarks,
+    outsider_refusal,
     own_group,
     result_groups,
     shared_groups,
@@ -922,8 +923,12 @@ class ChainQueries:
         if group_of_model := _group_of(shared_groups(groups), found):
             answer["group"] = group_of_model
         is_default = not (identifier or client) and cluster is None
-        if is_default and remembered is None and answer["memory"] is None and self._has_to_choose(owner, groups):
-            answer["refusal"] = choice_refusal(owner, groups)
+        if is_default and remembered is None and answer["memory"] is None:
+            keys = self._keys()
+            if self._has_to_choose(owner, groups):
+                answer["refusal"] = choice_refusal(owner, groups)
+            elif len(groups) > 1 and not (owner.requester in keys or has_trained(self._state, owner, keys)):
+                answer["refusal"] = outsider_refusal(owner, groups, found)
         if home is None:
             return answer
         answer = self._with_private_cautions(self._with_site_models(answer, owner, home), owner)

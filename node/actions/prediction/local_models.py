@@ -2,7 +2,6 @@
 
 import json
 import time
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,20 +16,21 @@ from bflnode.node.actions.waiting import ignore
 from bflnode.node.api.errors import NOT_FOUND, InspectionError, RpcError, UnreachableError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.pending.wait import unfinished_text, wait_for_work
-from bflnode.node.api.pending.work import BASELINE, PERSONALISATION, ROUNDS, work_item
+from bflnode.node.api.pending.work import BASELINE, FINAL_SCORES, PERSONALISATION, ROUNDS, work_item
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, PERSONALISED
 from bflnode.node.api.wait_types import Kind, PendingWork, download_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.models.model_files import task_model_of
+from bflnode.node.models.served_task import read_choice
 from bflnode.node.models.site_inputs import site_warning
 from bflnode.node.models.stored_models import StoredModel
 from bflnode.node.privacy.dataset_choices import advance_choice
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.ledger import bound_dataset
 from bflnode.node.queries.inferred_work import inferred_items, query_work
-from bflnode.node.queries.reader import LiveReader, Reader, open_reader
+from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.reports.site_model_text import (
     NEW_SPLIT_WARNING,
     UNSCORED_WARNING,
@@ -45,7 +45,7 @@ from bflnode.node.support.wait_notices import Notify
 from bflnode.node.workers.jobs import Memory
 from bflnode.storage.home_lock import running_pid
 
-from .results import announce_group, fetch_site_result, require_obtainable, site_weights
+from .results import announce_group, ask_peers, checked_answer, fetch_site_result, require_obtainable, site_weights
 
 FETCH_WAIT_S = 10.0
 """How long a running node is given to fetch the model that it trains from next: a learning round has just ended."""
@@ -55,16 +55,33 @@ POLL_S = 0.2
 THIS_NODE = "this node"
 
 
-def current_model(reader: Reader, notify: Notify = ignore, **choice: Any) -> Model:
-    """The model that the node trains from next. A running node gets some time to fetch and to personalise it."""
+def current_model(reader: Reader, notify: Notify = ignore, *, which: str | None = None, **choice: Any) -> Model:
+    """A task's model at this site, with checked files. Every command and Python call gets its model here.
+
+    A running node gets some time to fetch and to personalise it. `stored_path` then refuses a model that is missing,
+    or that the node has found to be another group's.
+
+    Args:
+        reader: of the site's node.
+        notify: receives the progress of a wait.
+        which: the kind of model that the caller will apply, as for `chosen_kind`; None for the weights as they are.
+            If the final scores choose that kind, this waits for them, so that successive calls use one model.
+        choice: parameters of the method `model`; by default the model that the node trains from next.
+    """
+    query = partial(checked_answer, reader, partial(reader.model, **choice), notify)
     deadline = time.monotonic() + FETCH_WAIT_S
-    while (found := reader.model(**choice))["path"] is None and reader.is_running and time.monotonic() < deadline:
+    while (found := query())["path"] is None and reader.is_running and time.monotonic() < deadline:
         require_obtainable(found)
         ask_peers(reader, found)
         time.sleep(POLL_S)
-    if "is_personalising" in found.get("site", ()) and reader.is_running:  # the model's cautions report a failure
-        wait_for_work({THIS_NODE: partial(query_work, reader)}, found["task"], [PERSONALISATION], notify)
-        found = reader.model(**choice)
+    site = found.get("site")
+    if site is not None and reader.is_running:
+        kinds: list[Kind] = [PERSONALISATION] if "is_personalising" in site else []
+        if which in ("", BEST_MODEL) and found["is_finished"] and site["status"] == "pending":
+            kinds = [PERSONALISATION, FINAL_SCORES]
+        if kinds:  # the model's cautions report a failure
+            wait_for_work({THIS_NODE: partial(query_work, reader)}, found["task"], kinds, notify)
+            found = query()
     if found["path"] is None and reader.is_running:
         for download in reader.status().get("downloads", ()):
             if download["id"] == found["id"]:
@@ -72,14 +89,15 @@ def current_model(reader: Reader, notify: Notify = ignore, **choice: Any) -> Mod
     return found
 
 
-def selected_model(reader: Reader, **choice: Any) -> Model:
-    """A client's or a cluster's model, or the one with an id. A running node fetches it if it is not on this disk."""
-    found = reader.model(**choice)
-    if found["path"] is not None or "withheld" in found or not isinstance(reader, LiveReader):
-        return found
-    with suppress(InspectionError):  # `stored_path` reports it
-        reader.model_file(**choice)
-    return reader.model(**choice)
+def refuse_foreign_default(home: Home, found: Model) -> None:
+    """Refuse the default task's model if nothing shows that it suits this site, and the owner has not chosen it."""
+    if "is_foreign" in found.get("site", ()) and not read_choice(home):
+        number = found["task_number"]
+        raise OperationError(
+            f"this site has not trained in task {number}, so its model may not suit this site: wait until the site has "
+            f"trained in a task, or score the model on your data with `bflnode model eval --task {number}`. To use it, "
+            f"name that task, as in `bflnode model export --task {number}`"
+        )
 
 
 def recipe_cautions(home: Home, found: Model | Task, task: str) -> list[str]:
@@ -94,13 +112,6 @@ def recipe_cautions(home: Home, found: Model | Task, task: str) -> list[str]:
     return [*(f"At this site, {text}." for text in warnings), *differences]
 
 
-def ask_peers(reader: Reader, found: Model) -> None:
-    """Have a running node fetch a model from its peers. `stored_path` reports a failure."""
-    if isinstance(reader, LiveReader):
-        with suppress(InspectionError):
-            reader.model_file(identifier=found["id"], task=found["task"])
-
-
 def stored_path(found: Model) -> str:
     """The file of a model; it must be on this disk."""
     require_obtainable(found)
@@ -111,9 +122,9 @@ def stored_path(found: Model) -> str:
         )
     if found["path"] is None:
         raise OperationError(
-            f"the {found['origin']} ({found['id']}) is not on this disk: it was never fetched or has been pruned; "
-            "`bflnode model list --full` shows the stored models; a running node fetches it if a peer still has it, "
-            f"and `bflnode task result {found['task'][:12]}` fetches the task's result"
+            f"the {found['origin']} ({found['id']}) is not on this disk: it was never fetched, was damaged or has been "
+            "pruned; `bflnode model list --full` shows the stored models; a running node fetches it if a peer still "
+            f"has it, and `bflnode task result {found['task'][:12]}` fetches the task's result"
         )
     return found["path"]
 

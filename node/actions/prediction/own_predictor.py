@@ -71,6 +71,7 @@ from .local_models import (
     global_model,
     local_model,
     own_data,
+    refuse_foreign_default,
     stored_path,
     task_records,
 )
@@ -299,7 +300,9 @@ def open_recipe(home: Home, found: Model, *, is_baseline: bool = False, notify: 
 def site_model_file(home: Home, task: str, which: str, notify: Notify) -> bytes:
     """The described file of a model exactly as the site predicts with it, so with the site's class rates."""
     with open_reader(home) as reader:
-        found = current_model(reader, notify, task=task)
+        found = current_model(reader, notify, which=which, task=task)
+    if not (which or task):
+        refuse_foreign_default(home, found)
     for caution in found.get("cautions", ()):
         notify(caution)
     if not found["defines_inputs"] and own_module(found) is None:

@@ -1,21 +1,28 @@
 """Waits until the node has fetched a finished task's result from its peers, and reads the site's own models."""
 
+import re
 import time
+from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+from bflnode.consensus.codec.types import BlobId
 from bflnode.node.actions.errors import NotReadyError, OperationError
 from bflnode.node.actions.waiting import POLL_S, PhaseLines, ignore
 from bflnode.node.api.analysis_types import AnalysisInfo
+from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.learning_types import Model, Result
 from bflnode.node.api.selection_types import BEST
 from bflnode.node.api.wait_types import progress_text
 from bflnode.node.config.home import Home
 from bflnode.node.config.testnet_homes import repair_advice
 from bflnode.node.models.stored_models import RESTORE_ADVICE, DamagedModelError, StoredModel, read_latest_model
-from bflnode.node.queries.reader import Reader
+from bflnode.node.queries.reader import LiveReader, Reader
 from bflnode.node.support.formatting import printable
 from bflnode.node.support.wait_notices import Notify
+from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.errors import MissingError
 
 RESULT_WAIT_S = 300.0
 """How long a result is looked for among the peers."""
@@ -24,13 +31,53 @@ _TESTNET_WAIT_S = 45.0
 """The same in a testnet, unless a download is running. Its peers are on this machine, and answer within seconds."""
 
 
+def checked_answer[Answer: Model](reader: Reader, query: Callable[[], Answer], notify: Notify = ignore) -> Answer:
+    """The answer of `model` or `result`, whose files have just been hashed. The node fetches damaged ones again.
+
+    A running node trusts a file whose size and time are unchanged, and so misses bit rot. The reader of a stopped home
+    hashes each file anyway, and a node at a URL does so before it sends one.
+    """
+    found = query()
+    if not isinstance(reader, LiveReader) or reader.home is None:
+        return found
+    if not (damaged := discard_damaged(reader.home, found)):
+        return found
+    notify(f"a file of the {found['origin']} was damaged on this disk: fetching it again")
+    for identifier in {found["id"], *damaged}:  # the schema comes with the model
+        ask_peers(reader, {**found, "id": identifier})
+    return query()
+
+
+def discard_damaged(home: Home, found: Model) -> list[str]:
+    """Hash the blobs that a local node's answer names, and move the damaged ones aside. Returns their ids."""
+    blobs = BlobStore(home.blobs, is_shared=True)
+    paths = [found["path"], found["schema_path"], found["manifest_path"], found.get("base_path")]
+    if memory := found["memory"]:
+        paths += [memory["path"], memory.get("base_path")]
+    damaged = []
+    for name in (Path(path).name for path in paths if path):
+        if re.fullmatch(r"[0-9a-f]{64}", name):  # `site_weights` checks a personalised model
+            try:
+                blobs.path(BlobId(bytes.fromhex(name)))
+            except MissingError:
+                damaged.append(name)
+    return damaged
+
+
+def ask_peers(reader: Reader, found: Model) -> None:
+    """Have a running node fetch a model from its peers. `stored_path` reports a failure."""
+    if isinstance(reader, LiveReader):
+        with suppress(InspectionError):
+            reader.model_file(identifier=found["id"], task=found["task"])
+
+
 def fetch_result(
     reader: Reader, reference: str, number: str = "", notify: Notify = ignore, cluster: int | None = None
 ) -> Result:
     """The result, or a cluster's model, with its file, once the node has found it among its peers."""
     started_s = time.monotonic()
     while True:
-        found = reader.result(task=reference, number=number, cluster=cluster)
+        found = checked_answer(reader, partial(reader.result, task=reference, number=number, cluster=cluster), notify)
         if found["is_stored"]:
             return found
         _require_sent(found)
@@ -47,7 +94,7 @@ def fetch_site_result(
         OperationError: the site has to choose a group.
     """
     if cluster is None:
-        found = reader.result(task=reference, number=number)
+        found = checked_answer(reader, partial(reader.result, task=reference, number=number), notify)
         if refusal := found.get("refusal"):
             raise OperationError(refusal)
         cluster = None if number == BEST else found.get("own_cluster")  # the best model is the site's already

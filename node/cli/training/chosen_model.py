@@ -64,16 +64,17 @@ def announce_model(found: "learning_types.Model", as_json: bool) -> None:
         click.echo(f"using {origin_text(found)}", err=True)
 
 
-def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learning_types.Model":
-    """The chosen model; it must be on this disk, or on its way there. A compressed update is decoded if asked."""
-    from bflnode.node.actions.prediction.local_models import current_model, recipe_cautions, selected_model
+@command_errors()
+def find_model(
+    home: "Home", *, decodes: bool = True, which: str | None = None, **choice: Any
+) -> "learning_types.Model":
+    """`current_model` for commands; it must be on this disk. A compressed update is decoded if asked."""
+    from bflnode.node.actions.prediction.local_models import current_model, recipe_cautions
 
-    is_named = choice["identifier"] or choice["client"] or choice["number"] not in ("", "latest")
-    is_next = not is_named and choice["cluster"] is None
+    is_next = not (choice["identifier"] or choice["client"] or choice["number"]) and choice["cluster"] is None
     with reading(home) as reader:
-        notify = partial(click.echo, err=True)
-        found = current_model(reader, notify, **choice) if is_next else selected_model(reader, **choice)
-        if is_next and not choice["number"]:
+        found = current_model(reader, partial(click.echo, err=True), which=which, **choice)
+        if is_next:
             _mention_best(reader, found)
     path_of(found)
     if choice["number"].isdigit() and found["round"] != int(choice["number"]):
@@ -89,16 +90,10 @@ def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learnin
 
 @command_errors()
 def refuse_foreign_default(home: "Home", found: "learning_types.Model") -> None:
-    """Refuse a default task's model if nothing shows that it suits this site, and the owner has not chosen it."""
-    from bflnode.node.models.served_task import read_choice
+    """`local_models.refuse_foreign_default` for commands."""
+    from bflnode.node.actions.prediction import local_models
 
-    if "is_foreign" in found.get("site", ()) and not read_choice(home):
-        task = f"--task {found['task_number']}"
-        raise CommandError(
-            f"this site has not trained in task {found['task_number']}, so its model may not suit this site: wait "
-            f"until the site has trained in a task, or score the model on your data with `bflnode model eval {task}`, "
-            f"and write it with `bflnode model export {task}`"
-        )
+    local_models.refuse_foreign_default(home, found)
 
 
 def _mention_best(reader: "Reader", found: "learning_types.Model") -> None:

@@ -126,7 +126,7 @@ def model_eval(
         raise click.UsageError("--prepared needs --data with an .npz file.")
     check_which(which, prior, memory, choice)
     which = which_for_rates(class_rates, which, bool(prior or memory), choice)
-    found = find_model(home, **choice)
+    found = find_model(home, which=which if prior is None and memory is None else None, **choice)
     is_built_in, module = found["defines_inputs"], own_module(found)
     has_other_data = data == "global" or bool(source)
     if not is_built_in and module is None and (has_other_data or prior or memory or class_rates):

@@ -149,7 +149,7 @@ def model_get(
     if described is False and (prior or which or class_rates or form != "safetensors"):
         raise click.UsageError("--raw cannot be used with --prior, --which, --class-rates or --format.")
     if url is None:
-        found = find_model(home, decodes=not compressed, **choice)
+        found = find_model(home, decodes=not compressed, which=which or None, **choice)
         if compressed and "base_path" not in found:
             raise CommandError(f"the {found['origin']} is not a compressed update: leave out --compressed")
     else:
@@ -264,7 +264,7 @@ def model_export(
     if wait:
         require_free(output, force)
         task = wait_for_model(home, task, which)
-    found = find_model(home, identifier="", client="", cluster=None, number="", task=task)
+    found = find_model(home, which=which, identifier="", client="", cluster=None, number="", task=task)
     if is_default:
         refuse_foreign_default(home, found)
     _check_format(found, form, prior=False)

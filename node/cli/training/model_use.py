@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.cli.console.options import CommandError, examples, home_option, json_option, reading
+from bflnode.node.cli.console.options import CommandError, command_errors, examples, home_option, json_option, reading
 from bflnode.node.cli.console.output import emit
 from bflnode.node.models.model_identity import identity_text
 from bflnode.node.reports.site_model_text import status_text
@@ -55,17 +55,15 @@ def model_use(reference: str, clear: bool, home: "Home", as_json: bool) -> None:
     emit({"is_chosen": bool(choice), "model": served}, as_json, _render)
 
 
+@command_errors()
 def _usable_model(reader: "Reader", reference: str) -> "Model":
     """A task's model, which must be trained and on this disk: it is about to replace one that works."""
-    from bflnode.node.actions.prediction.local_models import ask_peers
+    from bflnode.node.actions.prediction.local_models import current_model
 
-    found = reader.model(task=reference)
+    found = current_model(reader, task=reference)
     if found["round"] == 0:
         task = short(found["task"])
         raise CommandError(f"task {task} has no trained model on this node yet: see `bflnode task show {task}`")
-    if found["path"] is None:
-        ask_peers(reader, found)
-        found = reader.model(identifier=found["id"], task=found["task"])
     path_of(found)
     return found
 

@@ -25,7 +25,15 @@ from bflnode.node.cli.console.output import emit, printable, reading_bar, table
 from bflnode.node.cli.datasets.tables import show_findings, table_of_task
 from bflnode.node.support.formatting import percent
 
-from .chosen_model import announce_model, choice_options, description, find_model, model_task_option, refuse_recipe
+from .chosen_model import (
+    announce_model,
+    choice_options,
+    description,
+    find_model,
+    model_task_option,
+    refuse_foreign_default,
+    refuse_recipe,
+)
 from .class_rates import announce_rates, class_rates_option, rated_predictor, which_for_rates
 from .exported_model import open_export
 from .model_code import trust_option
@@ -199,7 +207,9 @@ def model_predict(
     wanted = switch("prior", prior, no_prior), switch("memory", memory, no_memory)
     check_which(which, *wanted, choice)
     which = which_for_rates(class_rates, which, any(wanted), choice)
-    found = find_model(home, **choice)
+    found = find_model(home, which=which if wanted == (None, None) else None, **choice)
+    if not which and all(value in (None, "") for value in choice.values()):
+        refuse_foreign_default(home, found)
     refuse_recipe(found, "`model predict`")
     with _prediction_errors(output):
         names = description(home, found).class_names

@@ -5,8 +5,11 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 
+import numpy as np
 import pytest
 
+import bflnode
+from bflnode.consensus.chain.specification import StrategyId
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.state.tables import all_tasks
 from bflnode.node.api.errors import InspectionError
@@ -117,17 +120,51 @@ def test_a_site_without_approvals_is_told_of_the_newer_task_that_it_trained_in(
     assert (found["task_number"], "`bflnode model use 2`" in found["cautions"][-1]) == (1, True)
 
 
+def guest_of(folder: Path, rule: StrategyId) -> Home:
+    """The home of a member that took no part in a finished task, but has all of its files."""
+    site = learning_home(folder / "site", rounds=1, rule=rule)
+    shutil.copytree(site.root / "data", folder / "guest" / "data")
+    return home_with(folder / "guest", site.load_genesis(), make_keys(1, "guest")[0])
+
+
+def refusals(home: Home, task: str = "") -> list[str]:
+    """The errors of the ways to export or to apply a task's model."""
+    commands = ("export", "-o", home.root / "model"), ("predict", home.root / "new.npz")
+    options = ("--home", home.root, *(("--task", task) if task else ()))
+    np.savez(home.root / "new.npz", inputs=np.zeros((1, 1, 8, 8), np.float32))
+    with pytest.raises(ValueError, match="this site") as by_python:
+        bflnode.load_model(home.root, task=task)
+    return [str(by_python.value), *(complaint(run("model", *command, *options), 1) for command in commands)]
+
+
 @pytest.mark.slow
-def test_a_plain_export_refuses_the_model_of_a_task_without_the_site(tmp_path):
-    site = learning_home(tmp_path / "site", rounds=1)
-    shutil.copytree(site.root / "data", tmp_path / "guest" / "data")
-    home = home_with(tmp_path / "guest", site.load_genesis(), make_keys(1, "guest")[0])
-    place = ("-o", tmp_path / "model", "--home", home.root)
+def test_the_model_of_a_task_without_the_site_is_used_only_if_that_task_is_named(tmp_path):
+    home = guest_of(tmp_path, StrategyId.PRIOR_ROWS)
 
-    refusal = complaint(run("model", "export", *place), 1)
+    for refusal in refusals(home):
+        assert "has not trained in task 0" in refusal
+    read(
+        *re.search(r"`bflnode (model export --task \d+)", refusal)[1].split(),
+        "-o",
+        tmp_path / "model",
+        "--home",
+        home.root,
+    )
 
-    assert "has not trained in task 0" in refusal
-    read(*re.search(r"`bflnode (model export --task \d+)", refusal)[1].split(), *place)
+
+@pytest.mark.slow
+def test_a_site_outside_the_groups_gets_no_model_until_it_chooses_one(tmp_path):
+    home = guest_of(tmp_path, StrategyId.PAA)
+
+    for refusal in refusals(home, task="0"):
+        assert "this site is in none of their groups" in refusal
+    read(
+        *re.search(r"`bflnode (model get .*) -o FILE", refusal)[1].split(),
+        "-o",
+        tmp_path / "model",
+        "--home",
+        home.root,
+    )
 
 
 def test_an_unusable_choice_is_an_error_and_never_another_model(harness: Harness, tmp_path: Path) -> None:

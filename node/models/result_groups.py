@@ -96,14 +96,17 @@ def choice_refusal(task: Task, groups: Sequence[Group], number: int = 0) -> str:
     )
 
 
-def outsider_refusal(task: Task, groups: Sequence[Group], model: str) -> str:
+def outsider_refusal(task: Task, groups: Sequence[Group], model: str, number: int) -> str:
     """As `choice_refusal`, for a site that can get only one model: the others are withheld, or are a single site's."""
-    chosen = f"--task {task.number} --id {model[:12]}"
+    after_clusters = sum(one["cluster"] == index for index, one in enumerate(groups))  # selects the task's result
+    cluster = next((one["cluster"] for one in groups if one["model"] == model), after_clusters)
+    chosen = f"--task {task.number}{f' --round {number}' if number else ''} --cluster {cluster}"
     return (
         f"the sites of task {task.number} have different models, and this site is in none of their groups: "
-        f"{clusters_text(groups)}. Model {model[:12]} can be useless here, so wait until this site has trained in a "
-        f"task, or score it on your data with `bflnode model eval {chosen}`. Only if it scores well enough, give the "
-        f"same options to `bflnode model predict`, or write it with `bflnode model get {chosen} -o FILE`"
+        f"{clusters_text(groups)}. The model that this site can get may be useless here, so wait until the site has "
+        f"trained in a task, or score it on your data with `bflnode model eval {chosen}`. Only if it scores well "
+        f"enough, write it with `bflnode model get {chosen} -o FILE`. `model predict` and `task result` also take "
+        "--cluster"
     )
 
 

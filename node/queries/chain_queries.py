@@ -524,20 +524,29 @@ class ChainQueries:
             result["group"] = group
         if own := own_group(self._state, found.task, groups, self.account_id):
             result["own_cluster"] = own["cluster"]
-        elif cluster is None and self._has_to_choose(found.task, groups) and found.task.requester not in self._keys():
-            result["refusal"] = choice_refusal(found.task, groups, whole.round if number else 0)
+            return result
+        is_default = cluster is None and found.task.requester not in self._keys()
+        if is_default and (
+            refusal := self._group_refusal(found.task, groups, result["id"], whole.round if number else 0)
+        ):
+            result["refusal"] = refusal
         return result
 
     def _keys(self) -> tuple[AccountId, ...]:
         return lineage(self._state, self.account_id)
 
-    def _has_to_choose(self, task: Task, groups: Sequence[learning_types.Group]) -> bool:
-        """Whether this site can get the models of several groups, and nothing shows which of them suits it."""
+    def _group_refusal(self, task: Task, groups: Sequence[learning_types.Group], model: str, number: int = 0) -> str:
+        """Why this site gets no model by default: the task's sites have several, and nothing shows which suits it.
+
+        Empty if it gets `model`. `number` names an earlier round.
+        """
+        if len(groups) < 2 or has_trained(self._state, task, self._keys()):
+            return ""
         models = [BlobId(bytes.fromhex(one["model"])) for one in shared_groups(groups)]
-        if len(models) < 2 or has_trained(self._state, task, self._keys()):
-            return False
         is_withheld = partial(withholding_reason, self._state, task, self.account_id)
-        return not (has_stopped_training(task) and any(map(is_withheld, models)))
+        if len(models) > 1 and not (has_stopped_training(task) and any(map(is_withheld, models))):
+            return choice_refusal(task, groups, number)
+        return "" if task.requester in self._keys() else outsider_refusal(task, groups, model, number)
 
     def find_result(self, task: str, number: str) -> "ProvenResult":
         """The records behind `result`; raises `InspectionError`."""
@@ -923,12 +932,9 @@ class ChainQueries:
         if group_of_model := _group_of(shared_groups(groups), found):
             answer["group"] = group_of_model
         is_default = not (identifier or client) and cluster is None
-        if is_default and remembered is None and answer["memory"] is None:
-            keys = self._keys()
-            if self._has_to_choose(owner, groups):
-                answer["refusal"] = choice_refusal(owner, groups)
-            elif len(groups) > 1 and not (owner.requester in keys or has_trained(self._state, owner, keys)):
-                answer["refusal"] = outsider_refusal(owner, groups, found)
+        is_shared = is_default and remembered is None and answer["memory"] is None
+        if is_shared and (refusal := self._group_refusal(owner, groups, found)):
+            answer["refusal"] = refusal
         if home is None:
             return answer
         answer = self._with_private_cautions(self._with_site_models(answer, owner, home), owner)

@@ -15,6 +15,7 @@ from bflnode.fl.tensors.weights import serialize
 from bflnode.node.cli.training import inspected_model
 from bflnode.node.dashboard.curves import CurveSections
 from bflnode.node.dashboard.public_pages import Pages
+from bflnode.node.models.model_files import content_id
 from tests.fl.models.gam_models import (
     COLUMNS,
     MARKUP,
@@ -38,7 +39,8 @@ def found(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("model").write_bytes(serialize(random_model(schema)))
     Path("schema").write_bytes(schema.to_bytes())
-    answer = {"id": "ab" * 32, "task": "cd" * 32, "task_name": MARKUP, "round": 10, "origin": "global model"}
+    answer = {"id": content_id(Path("model").read_bytes()), "task": "cd" * 32, "task_number": 0}
+    answer |= {"task_name": MARKUP, "round": 10, "origin": "global model"}
     answer |= {"architecture": network_of(schema).id, "is_initial": False, "needs_code_approval": False}
     answer |= {"path": "model", "schema": "ef" * 32, "schema_path": "schema", "input_version": 1}
     answer |= {"omits_class_rates": False, "is_private": False, "is_finished": True}
@@ -62,6 +64,7 @@ def test_importance_sums_up_negligible_pairs(found):
     model = random_model(schema_of(2))
     model["pairs.cores"][2:] *= 0.001
     Path("model").write_bytes(serialize(model))
+    found["id"] = content_id(Path("model").read_bytes())
     text = run("model", "importance").stdout
     assert "Negligible pairs: 18, with 0.1% of the importance in all" in text
     assert text.count("\N{MULTIPLICATION SIGN}") == 2
@@ -96,8 +99,8 @@ async def test_the_page_says_why_it_has_no_figures(found):
     assert await CurveSections().of(found | {"is_initial": True}) is None
     assert "not on this node" in await page(found | {"path": None})
     assert "start the node, which will fetch it" in await page(found | {"schema_path": None})
-    Path("model").write_bytes(b"damaged")
-    assert "the model cannot be read" in await page(found)
+    Path("model").write_bytes(Path("model").read_bytes()[:-1] + b"\x01")
+    assert "its file is damaged" in await page(found)
 
 
 @pytest.fixture

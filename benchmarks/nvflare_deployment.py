@@ -119,8 +119,7 @@ def _calls(folder: Path) -> list[dict[str, Any]]:
 
 def _copy_job(folder: Path, settings: dict[str, Any]) -> None:
     app = shutil.copytree(DEPLOYMENT / "job", folder / "app", ignore=shutil.ignore_patterns("__pycache__"))
-    given = {key: value for key, value in settings.items() if value is not None}
-    (app / "settings.toml").write_text(tomli_w.dumps({**given, "sites": SITES, "output": str(folder)}))
+    (app / "settings.toml").write_text(tomli_w.dumps({**settings, "sites": SITES, "output": str(folder)}))
 
 
 def _summary(model: str, side: str, calls: list[dict[str, Any]], rounds: int) -> Measured:

@@ -17,19 +17,20 @@ from typing import IO, Any, cast
 MAX_TAR_HEADER_SIZE = 2**20
 """Bytes of one member's headers: long names and extended attributes take a few thousand."""
 
-ARCHIVE_FAILURES: tuple[type[Exception], ...] = (tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
-
 _DECOMPRESSORS: dict[int, Callable[[], Any]] = {
     zipfile.ZIP_BZIP2: bz2.BZ2Decompressor,
     zipfile.ZIP_LZMA: partial(lzma.LZMADecompressor, lzma.FORMAT_ALONE),
 }
 """For the compression methods whose output zipfile does not limit."""
 
+_ZstdError: type[Exception] = zlib.error
 with suppress(ImportError):  # a recipe's Python may be older than 3.14
     from compression import zstd
 
-    ARCHIVE_FAILURES += (zstd.ZstdError,)
+    _ZstdError = zstd.ZstdError
     _DECOMPRESSORS[zipfile.ZIP_ZSTANDARD] = zstd.ZstdDecompressor
+
+ARCHIVE_FAILURES = (tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, _ZstdError)
 
 _PIECE_SIZE = 2**16
 

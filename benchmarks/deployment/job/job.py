@@ -17,7 +17,7 @@ recipe = FedAvgRecipe(
     train_args=f"{settings['model']} {settings['output']} {' '.join(settings['shards'])}",
 )
 recipe.add_server_file("models.py")
-if settings.get("interval_s"):
+if settings["interval_s"]:
     recipe.add_server_config({"server": {"task_request_interval": settings["interval_s"]}})
 if len(sys.argv) == 1:
     recipe.export("exported")

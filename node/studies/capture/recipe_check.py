@@ -4,16 +4,13 @@ The recipe runs in a process of its own, as at a site, so it cannot profit from 
 """
 
 import math
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
-
-import torch
 
 from bflnode.fl.recipes import RecipeConfig, RecipeError
 from bflnode.fl.recipes.check_steps import check_device
 from bflnode.fl.recipes.own_model import run_on_module
+from bflnode.fl.support.float32_precision import default_precision
 from bflnode.fl.train.own_check import batch_loss, live_device, site_batch_loss
 from bflnode.node.config.home import Home
 from bflnode.node.ingest.recipes import RecipeStore
@@ -52,7 +49,7 @@ def compare_with_live(
     if data is None:
         report(f"{_NOT_COMPARED} no batch is available: name a dataset that your code may read in `data`.")
         return
-    live_loss = _default_precision()(batch_loss)
+    live_loss = default_precision()(batch_loss)
     report("building the model, and comparing the recipe with your code on one batch")
     try:
         expected, tensors = live_loss(live, data)
@@ -82,24 +79,6 @@ def compare_with_live(
         raise SettingsError(
             f"the losses on one batch differ: your code gives {expected:.7g}, but {file} gives {found:.7g}. {_REMEDY}"
         )
-
-
-@contextmanager
-def _default_precision() -> Iterator[None]:
-    """Use torch's default float32 precision, as the recipe's process does, and then restore the notebook's.
-
-    Torch has two interfaces for TF32. The older one also sets the newer one, and cannot be read once they differ.
-    """
-    backends: Any = torch.backends
-    with ExitStack() as restore:
-        for operation in (backends.cuda.matmul, backends.mkldnn.matmul, backends.cudnn.conv, backends.cudnn.rnn):
-            restore.callback(setattr, operation, "fp32_precision", operation.fp32_precision)
-        with suppress(RuntimeError):
-            restore.callback(torch.set_float32_matmul_precision, torch.get_float32_matmul_precision())
-        torch.set_float32_matmul_precision("highest")
-        backends.cudnn.conv.fp32_precision = "tf32"
-        backends.cudnn.rnn.fp32_precision = "tf32"
-        yield
 
 
 def _is_close(first: float, second: float) -> bool:

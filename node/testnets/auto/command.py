@@ -36,7 +36,7 @@ def trial_command(options: TestnetOptions, *, keep: str = "") -> str:
     words = [word for flag, value in values.items() if value for word in (flag, str(value))]
     words += [f"--cut={text_of(cut)}" for cut in options.cuts]
     words += [*DraftOptions(**options.drafting).arguments(), *["--no-control"] * (not options.control)]
-    if options.recipe and not options.sandbox:
+    if TestnetOptions().sandbox and not options.sandbox:
         words.append("--no-sandbox")
     words += [f"--sandbox-read={path}" for path in options.readable]
     for key, value in options.node_config.items():

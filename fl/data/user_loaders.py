@@ -7,6 +7,7 @@ bflnode reads the samples itself, with the site's workers, in the batches that t
 import copy
 import operator
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
+from contextlib import ExitStack
 from importlib import import_module
 from itertools import chain
 from typing import Any, Protocol, cast
@@ -27,6 +28,8 @@ from torch.utils.data import (
     default_collate,
 )
 
+from bflnode.fl.support.seeding import seeded
+
 from .sample_trees import LoaderForm, has_graph
 from .samples import DatasetError, LabelledData
 
@@ -37,6 +40,9 @@ Collate = Callable[[list[Any]], Any]
 
 MAX_EXTRA_DRAWS = 2**21
 """A sampler whose epoch exceeds twice the dataset by more than this is taken to be endless."""
+
+TRIAL_DRAWS, MAX_TRIAL_EPOCHS = 10_000, 16
+"""The draws from which a sampler's class proportions are estimated: their standard error is then 0.005 at most."""
 
 _OWN_LOOP = "or use it in your own train(model, data, config)"
 
@@ -54,6 +60,9 @@ class BatchOrder(Protocol):
 
     def epoch(self) -> Batches:
         """Draw the next epoch."""
+
+    def expected_draws(self) -> NDArray[np.float64]:
+        """How often each sample is drawn in an epoch, on average; more than 0."""
 
 
 class UserLoader:
@@ -86,6 +95,20 @@ class UserLoader:
         if places is not None and not places.keys() >= set(chain.from_iterable(batches)):
             raise DatasetError(f"the sampler leaves the samples of its first epochs: give a Subset, {_OWN_LOOP}")
         return [np.array(batch if places is None else [places[one] for one in batch], np.int64) for batch in batches]
+
+    def expected_draws(self) -> NDArray[np.float64]:
+        """How often each sample of `dataset` is drawn in an epoch. Where no formula gives that, trial epochs do."""
+        sampler = self._sampler
+        count = len(cast(Sized, self._loader.dataset))
+        if type(sampler) in (SequentialSampler, RandomSampler):
+            return np.full(len(self.dataset), len(sampler) / len(self.dataset))
+        if type(sampler) is WeightedRandomSampler and sampler.replacement:
+            draws = len(sampler) * (sampler.weights / sampler.weights.sum()).numpy(force=True)
+        elif type(sampler) in _FIXED_SAMPLERS:
+            draws = np.bincount(_indices(getattr(sampler, "indices", sampler), count), minlength=count)
+        else:
+            draws = _mean_draws(self._loader, count)
+        return np.asarray(draws if self._drawn is None else draws[self._drawn], np.float64)
 
     def notes(self, split: str) -> Iterator[str]:
         """The settings of the "train" or "test" loader that have no effect. They quote no data."""
@@ -148,6 +171,10 @@ class PooledOrder:
             [np.concatenate(one.epoch()) + at for one, at in zip(self._loaders, starts, strict=True)]
         )
         return np.split(drawn[torch.randperm(len(drawn)).numpy()], range(self.batch_size, len(drawn), self.batch_size))
+
+    def expected_draws(self) -> NDArray[np.float64]:
+        """Those of each loader, in the order of the concatenated datasets."""
+        return np.concatenate([loader.expected_draws() for loader in self._loaders])
 
 
 def as_given(dataset: Any, stored: LabelledData, split: str, collate: Collate | None = None) -> Any:
@@ -232,6 +259,21 @@ def _trial_epoch(loader: DataLoader[Any], *, is_whole: bool = False) -> list[lis
     if type(batches) is BatchSampler:
         batches.sampler, batches.drop_last = copy.copy(batches.sampler), batches.drop_last and not is_whole
     return _checked(batches, loader)
+
+
+def _mean_draws(loader: DataLoader[Any], count: int) -> NDArray[np.float64]:
+    """The draws of each index in trial epochs, which leave torch's generators alone. No class becomes impossible."""
+    drawn: list[int] = []
+    owners = (loader.batch_sampler, _index_sampler(loader))
+    generators = [own for owner in owners if isinstance(own := getattr(owner, "generator", None), torch.Generator)]
+    epochs = 0
+    with seeded(0), ExitStack() as restore:
+        for generator in generators:
+            restore.callback(generator.set_state, generator.get_state())
+        while epochs < MAX_TRIAL_EPOCHS and len(drawn) < TRIAL_DRAWS:
+            drawn += chain.from_iterable(_trial_epoch(loader, is_whole=True))
+            epochs += 1
+    return np.maximum(np.bincount(drawn, minlength=count), 1 / count) / epochs
 
 
 class _Keys(Dataset[Any]):

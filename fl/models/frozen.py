@@ -8,6 +8,7 @@ from torch import nn
 from bflnode.fl.tensors.sketch import OTHER_FROZEN_WEIGHTS, fingerprint, is_same_fingerprint
 
 from .own_head import OwnModelError
+from .own_state import find_ties, named_tensors
 
 
 class FrozenMismatchError(OwnModelError):
@@ -23,8 +24,8 @@ def frozen_tensors(model: nn.Module, exchanged: Collection[str]) -> dict[str, to
     """The tensors that `frozen_fingerprint` covers."""
     state = model.state_dict(keep_vars=True)
     local = {id(one) for one in state.values()} - {id(state[name]) for name in exchanged}
-    tensors = (*model.named_parameters(), *model.named_buffers())
-    return {name: tensor for name, tensor in tensors if id(tensor) in local}
+    tied = {view.name for tie in find_ties(model) for view in tie}
+    return {name: tensor for name, tensor in named_tensors(model).items() if id(tensor) in local and name not in tied}
 
 
 def require_same_frozen(built: Sequence[int], expected: Sequence[int], rounded_tensors: int = 0) -> None:
@@ -36,7 +37,7 @@ def require_same_frozen(built: Sequence[int], expected: Sequence[int], rounded_t
 def names_with_frozen_copy(model: nn.Module, exchanged: Sequence[str]) -> tuple[str, ...]:
     """The exchanged tensors that equal a parameter that sites build themselves, as in a frozen reference model."""
     state = model.state_dict(keep_vars=True)
-    sent = {id(state[name]) for name in exchanged}
+    sent = {id(state[name]) for name in exchanged} | {id(one) for one in model.parameters() if one.requires_grad}
     local = [one for one in model.parameters() if id(one) not in sent and one.layout == torch.strided]
 
     def has_copy(tensor: torch.Tensor) -> bool:

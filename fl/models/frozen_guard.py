@@ -14,8 +14,10 @@ from typing import Any, Self
 import torch
 from torch import nn
 
+from .frozen import frozen_tensors
 from .frozen_names import DECLARATION, NOT_LITERAL, declared_names, is_declared, refusal_text
 from .own_head import OwnModelError
+from .own_state import is_sendable
 
 CHUNK_WORDS = 2**20
 """The words of a tensor that are hashed at once, which takes 16 MiB of its device's memory."""
@@ -41,12 +43,10 @@ class FrozenGuard:
     @classmethod
     def of(cls, model: nn.Module, entries: tuple[str, ...], sent: frozenset[str], exchanged: Collection[str]) -> Self:
         """The guard for a newly built model."""
-        state = model.state_dict(keep_vars=True)
-        exempt = {id(state[name]) for name in exchanged}
         # These renormalise the rows that they read, in prediction too, so the delivered model loses nothing.
-        exempt |= {id(one.weight) for one in model.modules() if isinstance(one, nn.Embedding) and one.max_norm}
-        tensors = (*model.named_parameters(), *model.named_buffers())
-        guarded = {name: tensor for name, tensor in tensors if name in state and id(tensor) not in exempt}
+        exempt = {id(one.weight) for one in model.modules() if isinstance(one, nn.Embedding) and one.max_norm}
+        tensors = frozen_tensors(model, exchanged)
+        guarded = {name: tensor for name, tensor in tensors.items() if id(tensor) not in exempt}
         return cls(entries, sent, _checksums(guarded))
 
     def __deepcopy__(self, _: object) -> Self:
@@ -63,7 +63,9 @@ class FrozenGuard:
             return
         for name in changed:
             if name not in state or not is_sendable(state[name]):
-                raise OwnModelError(f"training changes {name}: to send it, make it finite float32 or int64")
+                raise OwnModelError(
+                    f"training changes {name}: to send it, make it a dense tensor of finite real numbers"
+                )
         parameters = [name for name, _ in model.named_parameters()]
         frozen = [name for name in parameters if name in self.checksums]
         trained = [name for name in parameters if name not in self.checksums and name not in self.sent]
@@ -100,15 +102,9 @@ def declared_tensors(model: nn.Module, entries: tuple[str, ...]) -> set[int]:
         if not named:
             raise OwnModelError(f"{DECLARATION} has {entry!r}, which is not in the model's state_dict: remove it")
         if not (sendable := [one for one in named if is_sendable(one)]):
-            raise OwnModelError(f"{DECLARATION} has {entry!r}: to send it, make it finite float32 or int64")
+            raise OwnModelError(f"{DECLARATION} has {entry!r}: to send it, make it dense, real and finite")
         found.update(map(id, sendable))
     return found
-
-
-def is_sendable(tensor: torch.Tensor) -> bool:
-    """Whether a model file can hold the tensor."""
-    is_plain = tensor.layout == torch.strided and tensor.dtype in (torch.float32, torch.int64)
-    return is_plain and bool(tensor.isfinite().all())
 
 
 def _checksums(tensors: Mapping[str, torch.Tensor]) -> dict[str, int]:

@@ -12,6 +12,8 @@ from typing import Any
 import torch
 from torch import nn
 
+from bflnode.fl.data.manifest import MAX_HEAD_CLASSES
+
 from .batches import Tree
 from .own_batches import Parameters, call_model, tree_text
 
@@ -41,6 +43,11 @@ def find_head(model: nn.Module, named: object = None) -> str:
     if not all(isinstance(one, nn.Parameter) and one.requires_grad for one in (head.weight, *head.parameters())):
         raise NoHeadError(f"the head {name!r} is frozen or reparametrised: make it a plain, trainable Linear")
     return name
+
+
+def is_large_head(model: nn.Module, name: str) -> bool:
+    """Whether a head has more classes than a task can state, so that the model trains like one without a head."""
+    return _linear_layers(model)[name].out_features > MAX_HEAD_CLASSES
 
 
 def logits_of(output: Any) -> torch.Tensor:

@@ -15,6 +15,7 @@ from typing import Any
 import torch
 from torch import nn
 
+from bflnode.fl.data.manifest import MAX_HEAD_CLASSES
 from bflnode.fl.data.sample_trees import TARGET_NAMES
 
 from .batches import Tree, full_precision, map_tensors
@@ -187,7 +188,10 @@ def unused_hooks(code: Any, model: nn.Module, names: tuple[str, ...]) -> Iterato
     if methods := sorted(lightning_hooks(model) - set(names)):
         yield f"bflnode does not call these methods of the model: {', '.join(methods)}"
     if CROSS_ENTROPY in names:
-        yield "the model has no plain Linear head, so it trains with cross-entropy without a label prior"
+        yield (
+            f"the model has no plain Linear head of up to {MAX_HEAD_CLASSES:,} classes, so it trains with "
+            "cross-entropy, without a label prior. With more classes, the default aggregation is plain FedAvg"
+        )
     for name in (*_ARGUMENT_COUNTS, *_OTHER_SPELLINGS) if _listed_hooks(code) is None else ():
         hook, value = _OTHER_SPELLINGS.get(name, name), getattr(code, name, None)
         if hook == "collate" and _gives_collate_to_a_loader(code):
@@ -201,7 +205,7 @@ def unused_hooks(code: Any, model: nn.Module, names: tuple[str, ...]) -> Iterato
 
 def _gives_collate_to_a_loader(code: Any) -> bool:
     """Whether `load_data` makes a call with the keyword `collate_fn`."""
-    function = getattr(getattr(code, "load_data", None), "__code__", None)
+    function = getattr(inspect.unwrap(getattr(code, "load_data", len)), "__code__", None)
     return function is not None and any(isinstance(one, tuple) and "collate_fn" in one for one in function.co_consts)
 
 

@@ -1,10 +1,11 @@
 """Presents a user's own `torch.nn.Module` as an `Architecture`, so that the code for built-in networks runs it.
 
-Tensors keep the user's names. A model file holds the trained parameters and the buffers. It omits the second name of a
-tied tensor, and unless `SEND_FROZEN` names them, frozen parameters and the statistics of frozen normalisation layers.
-Importing this imports torch.
+Tensors keep the user's names. A model file holds the trained parameters and the buffers. It omits the second name or
+view of a tied tensor, and unless `SEND_FROZEN` names them, frozen parameters and the statistics of frozen normalisation
+layers. Importing this imports torch.
 """
 
+import copy
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
@@ -28,8 +29,9 @@ from .frozen_guard import FrozenGuard, declared_entries, declared_tensors
 from .inference import allow_nondeterministic_kernels
 from .networks import Classifier, set_tensors
 from .own_batches import Arguments, BatchForm, call_model
+from .own_factory import ModelFactory
 from .own_failures import failure_text, refuse_other_channels
-from .own_head import NoHeadError, OwnModelError, copied_model, find_head, logits_of, verify_head
+from .own_head import NoHeadError, OwnModelError, find_head, is_large_head, logits_of, verify_head
 from .own_hooks import (
     CROSS_ENTROPY,
     MODEL_LOSS,
@@ -44,6 +46,18 @@ from .own_hooks import (
 from .own_lightning import TrainerStandIn, is_lightning
 from .own_optimiser import OptimiserConfig, OwnOptimiser, TaskProgress, call_optimiser
 from .own_scores import ClassScores, class_labels
+from .own_state import (
+    FILE_TYPES,
+    Tie,
+    as_file_type,
+    converted_buffers,
+    has_special_tensors,
+    is_sendable,
+    named_tensors,
+    refresh_spectral_norms,
+    restore_ties,
+    untied,
+)
 from .roles import TensorRoles
 
 __all__ = ["OwnClassifier", "OwnModelError", "OwnNetwork", "own_network", "seeded"]
@@ -67,6 +81,9 @@ class OwnClassifier(Classifier):
         sample_shape: the shape in which the model takes a stored input; empty for the stored one.
         frozen: guards the tensors that are not exchanged.
         has_test_loss: false if the own loss works only in training mode.
+        ties: the tensors that share memory.
+        has_special_tensors: as in `OwnNetwork`.
+        new_model: makes another instance of the user's class.
     """
 
     max_batch_values = 2**21
@@ -74,6 +91,9 @@ class OwnClassifier(Classifier):
     sample_shape: tuple[int, ...] = ()
     frozen = FrozenGuard()
     has_test_loss = True
+    ties: tuple[Tie, ...] = ()
+    has_special_tensors = False
+    new_model: Callable[[], nn.Module]
     _trainer: TrainerStandIn | None = None
 
     def __init__(
@@ -141,13 +161,25 @@ class OwnClassifier(Classifier):
     def _is_manual(self) -> bool:
         return "training_step" in self.hooks.names and not getattr(self.model, "automatic_optimization", True)
 
-    def __getstate__(self) -> dict[str, Any]:
-        """A copy has other parameters, and so needs its own optimiser."""
-        return vars(self) | {"_trainer": None}
+    def __deepcopy__(self, memo: dict[int, Any]) -> Self:
+        """A copy has a new instance of the user's class with this one's state, and needs its own optimiser."""
+        model = memo[id(self.model)] = self.new_model()
+        result = memo[id(self)] = object.__new__(type(self))
+        vars(result).update(copy.deepcopy(vars(self) | {"_trainer": None}, memo))
+        result.to(next(self.parameters()).device)
+        model.load_state_dict(self.model.state_dict())
+        for layer, original in zip(model.modules(), self.model.modules(), strict=False):
+            layer.training = original.training
+        for parameter, source in zip(model.parameters(), self.model.parameters(), strict=True):
+            parameter.requires_grad_(source.requires_grad)
+        return result
 
     def _apply(self, fn: Any, recurse: bool = True) -> Self:
-        """Lightning updates `self.device` only when its own `to` is called."""
+        """A move separates shared memory, and Lightning updates `self.device` only when its own `to` is called."""
+        device = next(self.parameters()).device
         super()._apply(fn, recurse)  # type: ignore[no-untyped-call]
+        if next(self.parameters()).device != device:
+            restore_ties(self.model, self.ties)
         for part in filter(is_lightning, self.model.modules()):
             vars(part)["_device"] = next(self.parameters()).device
         return self
@@ -158,12 +190,17 @@ class OwnClassifier(Classifier):
         for path, layer in _frozen_norms(self.model).items() if mode else ():
             if f"{path}.weight" not in self.frozen.sent:
                 layer.eval()
+        if self.has_special_tensors and not mode:  # the weights may be a mixture of several models
+            refresh_spectral_norms(self.model)
         return self
 
     def state_dict(self, *_: Any, destination: Any = None, prefix: str = "", keep_vars: bool = False) -> Any:
-        """The exchanged tensors, by the user's names."""
+        """The exchanged tensors, by the user's names.
+
+        With `keep_vars`, as `get_tensors` reads them, a buffer of another type is a copy in that of a model file.
+        """
         state, result = self.model.state_dict(keep_vars=keep_vars), {} if destination is None else destination
-        result.update({prefix + name: state[name] for name in self._names})
+        result.update({prefix + name: as_file_type(state[name]) if keep_vars else state[name] for name in self._names})
         return result
 
 
@@ -190,8 +227,7 @@ class OwnNetwork(Architecture):
     """The architecture of a user's module. `input_shape` has any length, and is empty while it is unknown.
 
     Attributes:
-        builder: makes a new module.
-        template: built with seed 0. Every loaded module is a copy that shares the parameters that are not sent.
+        factory: makes the modules. They share the parameters that are not sent.
         names: the exchanged tensors, in the module's order.
         head: the path of the classifier head; None with an own loss, and `classes` is 1 then.
         loss: the user's own.
@@ -205,10 +241,11 @@ class OwnNetwork(Architecture):
         scores: with an own loss, the class scores that a trial has found.
         guard: notices a change of the tensors that are not exchanged.
         test_loss_failure: a trial's error if the own loss works only in training mode, as a detector's does.
+        has_special_tensors: whether the rules of `own_state` apply; see `ModuleSpec`.
+        is_single_use: whether `build` gives the template itself, for a recipe whose folder is about to be deleted.
     """
 
-    builder: Callable[[], nn.Module]
-    template: nn.Module
+    factory: ModelFactory
     names: tuple[str, ...]
     head: str | None
     loss: Loss | None
@@ -222,9 +259,16 @@ class OwnNetwork(Architecture):
     scores: ClassScores | None = None
     guard: FrozenGuard = field(default_factory=FrozenGuard, compare=False)
     test_loss_failure: str = ""
+    has_special_tensors: bool = False
+    is_single_use: bool = False
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "hooks", replace(self.hooks, loss=self.loss))
+
+    @property
+    def template(self) -> nn.Module:
+        """The module that was built with seed 0."""
+        return self.factory.template
 
     def description(self, *, loads_data: bool) -> ModuleSpec:
         """The description for a task's manifest."""
@@ -240,6 +284,7 @@ class OwnNetwork(Architecture):
             labels=self.label_names if has_labels else (),
             scores=self.scores.classes if self.scores else 0,
             sample_shape=self.sample_shape,
+            has_special_tensors=self.has_special_tensors,
         )
 
     def optimiser_notes(self) -> list[str]:
@@ -275,22 +320,26 @@ class OwnNetwork(Architecture):
         """`initial_weights` as tensors, in the module's order. Those with a frozen copy have its seed, which is 0."""
         if not seed:
             return _arrays(self.template, self.names)
-        model = _built(self.builder, seed)
+        model = self.factory.built(seed)
         copied = _arrays(self.template, names_with_frozen_copy(model, self.names))
         return {**_arrays(model, self.names), **copied}
 
     def build(self, *, shares_frozen: bool = True) -> OwnClassifier:
         """A module with the template's weights."""
+        changing = self.guard.sent.union(view.name for tie in self.factory.ties for view in tie)
         parameters = self.template.named_parameters() if shares_frozen else ()
-        frozen = (one for name, one in parameters if not one.requires_grad and name not in self.guard.sent)
-        shared = {id(one): nn.Parameter(one.detach(), requires_grad=False) for one in frozen}
-        try:
-            model = copied_model(self.template, shared)
-        except (RuntimeError, TypeError) as error:
-            raise OwnModelError(f"copy.deepcopy fails for the model: repair that, or define train ({error})") from error
+        shared = [name for name, parameter in parameters if not parameter.requires_grad and name not in changing]
+        model = self.template if self.is_single_use else self.factory.new(shared)
         for layer in _convolutions(model) if self.is_channels_last else ():
             layer.weight.data = layer.weight.data.to(memory_format=torch.channels_last)
+        return self.wrapped(model)
+
+    def wrapped(self, model: nn.Module) -> OwnClassifier:
+        """An instance of the user's class with the interface of a built-in network."""
         classifier = OwnClassifier(model, self.head, self.names, self.loss, self.hooks)
+        classifier.ties = self.factory.ties
+        classifier.has_special_tensors = self.has_special_tensors
+        classifier.new_model = lambda: self.build().model
         classifier.progress, classifier.sample_shape = self.progress, self.sample_shape
         classifier.frozen, classifier.has_test_loss = self.guard, not self.test_loss_failure
         if self.guard.sent and self.hooks.has_own_loss:
@@ -304,6 +353,8 @@ class OwnNetwork(Architecture):
                 raise OwnModelError(f"the weights lack {spec.name} of shape {spec.shape}: use the task's own recipe")
         classifier = self.build()
         set_tensors(classifier, {name: tensors[name] for name in self.names})
+        if self.has_special_tensors:
+            refresh_spectral_norms(classifier.model)
         return classifier
 
     def checked(self, inputs: Tree, device: str = "cpu", targets: Tree = None) -> "OwnNetwork":
@@ -348,8 +399,9 @@ class OwnNetwork(Architecture):
         return replace(self, input_shape=cast(Any, shape), is_channels_last=is_allowed, test_loss_failure=failure)
 
     def _allows_channels_last(self, run: Callable[[OwnClassifier], object], device: str) -> bool:
-        """A model or a loss that calls `view` on a feature map does not."""
-        if not _convolutions(self.template):
+        """A model, a loss or a gradient hook that calls `view` does not, and the new layout would undo a tie."""
+        has_hooks = any(tensor._backward_hooks for tensor in self.template.parameters())
+        if has_hooks or self.factory.ties or not _convolutions(self.template):
             return False
         try:
             with seeded(0), torch.no_grad():
@@ -405,20 +457,27 @@ def own_network(
     if loss is not None and (not callable(loss) or named is not None):
         raise OwnModelError("loss must be a function of outputs and targets, and rules out HEAD: remove one of them")
     allow_nondeterministic_kernels()
-    template = _built(builder, 0)
+    if spec is not None and not spec.has_special_tensors:  # such a task's files have all tensors of a tie, unequal
+        builder = partial(_untied_model, builder)
+    factory = ModelFactory(builder)
+    template = factory.template
     hooks = named_hooks(code, template, find_hooks(code, template) if spec is None else spec.hooks)
     lazy_shape: tuple[int, ...] = ()
     if _lazy_name(template):
         stated = _declared(code, "INPUT_SHAPE", int) if spec is None else spec.sample_shape or spec.input_shape
-        builder, lazy_shape = _sized_builder(builder, [stated] if stated else _shapes(examples(hooks.form)))
-        template = _built(builder, 0)
-    if spec is None and named is None and not hooks.has_own_loss:
-        hooks = replace(hooks, names=hooks.names + _default_loss(template, hooks.form, examples))
+        factory, lazy_shape = _sized_factory(builder, [stated] if stated else _shapes(examples(hooks.form)))
+        template = factory.template
+    if spec is None and not hooks.has_own_loss:
+        hooks = replace(hooks, names=hooks.names + _default_loss(template, named, hooks.form, examples))
     head = None if hooks.has_own_loss else find_head(template, named)
     classes, code_length = (1, 0) if head is None else cast(nn.Linear, template.get_submodule(head)).weight.shape
     entries = declared_entries(code)
-    names = _exchanged_names(template, head, declared_tensors(template, entries))
-    sent_frozen = frozenset(names).difference(_exchanged_names(template, head, set()))
+    declared = declared_tensors(template, entries)
+    of_other_types = {id(tensor) for tensor in named_tensors(template).values() if tensor.dtype not in FILE_TYPES}
+    is_special = spec.has_special_tensors if spec else has_special_tensors(template) or bool(declared & of_other_types)
+    converted = set(map(id, converted_buffers(template) if is_special else ()))
+    names = _exchanged_names(factory, head, converted, declared if is_special else declared - of_other_types)
+    sent_frozen = frozenset(names).difference(_exchanged_names(factory, head, converted, set()))
     table = table_of(_arrays(template, names))
     return OwnNetwork(
         id=architecture_id or OWN,
@@ -429,8 +488,7 @@ def own_network(
         table=table,
         size_bytes=expected_size(table),
         _layers=(),
-        builder=builder,
-        template=template,
+        factory=factory,
         names=names,
         head=head,
         loss=loss,
@@ -441,7 +499,13 @@ def own_network(
         sample_shape=spec.sample_shape if spec else (),
         lazy_shape=lazy_shape,
         guard=FrozenGuard.of(template, entries, sent_frozen, names),
+        has_special_tensors=is_special,
     )
+
+
+def _untied_model(builder: Callable[[], Any]) -> Any:
+    model = builder()
+    return untied(model) if isinstance(model, nn.Module) else model
 
 
 def _task_labels(spec: ModuleSpec | None) -> tuple[str, ...]:
@@ -449,8 +513,10 @@ def _task_labels(spec: ModuleSpec | None) -> tuple[str, ...]:
     return () if spec is None else spec.labels or (() if spec.loads_data else spec.class_names)
 
 
-def _default_loss(model: nn.Module, form: BatchForm, examples: Examples) -> tuple[str, ...]:
+def _default_loss(model: nn.Module, named: object, form: BatchForm, examples: Examples) -> tuple[str, ...]:
     """The hook that gives the loss of a recipe without one; none for a classifier that bflnode's own loss suits."""
+    if named is not None:
+        return (CROSS_ENTROPY,) if is_large_head(model, find_head(model, named)) else ()
     library, forward = transformers_model(model), form.forward
     if library is not None and not is_transformers_classifier(library):
         return (MODEL_LOSS,)
@@ -463,10 +529,10 @@ def _default_loss(model: nn.Module, form: BatchForm, examples: Examples) -> tupl
         if class_labels(labels, 2**31) is None or (library is None and isinstance(inputs, Arguments)):
             return (MODEL_LOSS,)
     try:
-        find_head(model)
+        head = find_head(model)
     except NoHeadError:
         return (MODEL_LOSS if forward.target else CROSS_ENTROPY,)
-    return ()
+    return (CROSS_ENTROPY,) if is_large_head(model, head) else ()
 
 
 def _lazy_name(model: nn.Module) -> str:
@@ -478,10 +544,10 @@ def _shapes(batches: Sequence[tuple[Tree, Tree]]) -> list[tuple[int, ...]]:
     return [tuple(inputs.shape[1:]) for inputs, _ in batches if isinstance(inputs, torch.Tensor)]
 
 
-def _sized_builder(
+def _sized_factory(
     builder: Callable[[], nn.Module], shapes: Sequence[tuple[int, ...]]
-) -> tuple[Callable[[], nn.Module], tuple[int, ...]]:
-    """A builder that gives lazy layers their sizes with the first shape that works. It uses zeros, never records."""
+) -> tuple[ModelFactory, tuple[int, ...]]:
+    """A factory that gives lazy layers their sizes with the first shape that works. It uses zeros, never records."""
 
     def build(inputs: torch.Tensor) -> nn.Module:
         model = builder().cpu().eval()
@@ -492,9 +558,12 @@ def _sized_builder(
     for shape in shapes:
         for dtype in (torch.float32, torch.int64):
             with suppress(*USER_ERRORS):
-                if not _lazy_name(_built(sized := partial(build, torch.zeros(2, *shape, dtype=dtype)), 0)):
-                    return sized, shape
-    raise OwnModelError(f"{_lazy_name(_built(builder, 0))} has no shape yet: call the model once in build_model")
+                factory = ModelFactory(partial(build, torch.zeros(2, *shape, dtype=dtype)))
+                if not _lazy_name(factory.template):
+                    return factory, shape
+    raise OwnModelError(
+        f"{_lazy_name(ModelFactory(builder).template)} has no shape yet: call the model once in build_model"
+    )
 
 
 def _declared(code: Any, name: str, kind: type) -> Any:
@@ -513,33 +582,28 @@ def _class_names(code: Any, classes: int | None) -> tuple[str, ...]:
     return names
 
 
-def _built(builder: Callable[[], object], seed: int) -> nn.Module:
-    with seeded(seed):
-        model = builder()
-    if not isinstance(model, nn.Module):
-        raise OwnModelError(f"build_model returns a {type(model).__name__}: return a torch.nn.Module, or define train")
-    for name, parameter in model.named_parameters():
-        if parameter.requires_grad and parameter.dtype != torch.float32:
-            raise OwnModelError(f"{name} is {parameter.dtype}: return model.float(), or define train")
-    if not any(parameter.requires_grad for parameter in model.parameters()):
-        raise OwnModelError("the model has no trainable parameter: unfreeze at least its last layer")
-    return model.cpu()
-
-
 def _head_tensors(model: nn.Module, head: str | None) -> tuple[str, ...]:
     if head is None:
         return ()
     return tuple(name for name, _ in model.get_submodule(head).named_parameters(head, recurse=False))
 
 
-def _exchanged_names(model: nn.Module, head: str | None, declared: set[int]) -> tuple[str, ...]:
-    """`declared` has the ids of the tensors in `SEND_FROZEN`."""
+def _exchanged_names(
+    factory: ModelFactory, head: str | None, converted: set[int], declared: set[int]
+) -> tuple[str, ...]:
+    """`converted` has the ids of the buffers that are sent in another type, and `declared` those in `SEND_FROZEN`."""
+    model = factory.template
     state = model.state_dict(keep_vars=True)
-    exchanged = {
-        id(one) for one in model.buffers() if one.dtype in (torch.float32, torch.int64) and one.isfinite().all()
-    }
+    exchanged = converted | {id(one) for one in model.buffers() if one.dtype in FILE_TYPES and is_sendable(one)}
     exchanged -= {id(one) for layer in _frozen_norms(model).values() for one in layer.buffers()}
     exchanged |= declared | {id(one) for one in model.parameters() if one.requires_grad}
+    tensors = named_tensors(model)
+    in_head = {id(state[name]) for name in _head_tensors(model, head)}
+    for tie in factory.ties:  # a parameter that fills the shared memory stands for the others
+        members = sorted((tensors[view.name] for view in tie), key=lambda tensor: id(tensor) not in in_head)
+        size = max(view.end for view in tie)
+        if whole := [tensor for tensor in members if tensor.requires_grad and tensor.numel() == size]:
+            exchanged -= set(map(id, members)) - in_head - {id(whole[0])}
     first_names: dict[int, str] = {}
     for name in (*_head_tensors(model, head), *state):  # a tensor that is tied to the head has the head's name
         first_names.setdefault(id(state[name]), name)
@@ -548,7 +612,7 @@ def _exchanged_names(model: nn.Module, head: str | None, declared: set[int]) -> 
 
 def _arrays(model: nn.Module, names: tuple[str, ...]) -> Tensors:
     state = model.state_dict()
-    return {name: state[name].numpy() for name in names}
+    return {name: as_file_type(state[name]).numpy() for name in names}
 
 
 def _frozen_norms(model: nn.Module) -> dict[str, nn.Module]:

@@ -132,7 +132,8 @@ class OwnOptimiser:
                     )
                 self.needs_closure = True
                 for parameter in self._parameters:  # L-BFGS flattens with `view`, which fails for channels-last
-                    parameter.data = parameter.data.contiguous()
+                    if parameter.ndim == 4:
+                        parameter.data = parameter.data.contiguous()
             if any(id(one) not in known for group in optimiser.param_groups for one in group["params"]):
                 raise OwnModelError(
                     "the optimiser has parameters outside the model: build it from its first argument, and make any "

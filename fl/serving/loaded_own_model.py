@@ -1,5 +1,6 @@
 """A user's own model with the interface of `LoadedModel`. Importing this imports torch."""
 
+import logging
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
@@ -10,6 +11,7 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 
+from bflnode.fl.data.class_rates import EQUAL, ClassRates
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.frozen import frozen_tensors, require_same_frozen
@@ -31,13 +33,22 @@ from .own_model import read_model_inputs
 from .raw_images import with_added_axes
 from .torch_modes import prediction_mode, without_inference_tensors
 
+_log = logging.getLogger(__name__)
+
 
 def imported_network(folder: Path, spec: RecipeSpec) -> OwnNetwork:
     """Build a task's model in this process, with the sites' seed; raises `RecipeError` for a folder of other code."""
     with torch.inference_mode(False), seeded(0), imported_recipe(folder, spec.digest) as code:
         settings = resolve_settings(folder, spec.settings)
         with running(code):
-            return own_network(code, settings, spec.architecture_id, spec.module)
+            return replace(own_network(code, settings, spec.architecture_id, spec.module), is_single_use=True)
+
+
+def _warn_of_missing_rates(*_: object) -> None:
+    _log.warning(
+        "The state_dict lacks this model's class rates, because its head has no bias to hold them: add the logarithms "
+        "of `model.class_rates.values` to its logits, or predict with the loaded model."
+    )
 
 
 class LoadedOwnModel(LoadedModel):
@@ -53,6 +64,12 @@ class LoadedOwnModel(LoadedModel):
         self.input_shape = cast(Any, spec.input_shape)
         self._spec, self._form = spec, replace(network.hooks.form, collate=picklable(network.hooks.form.collate))
         self._has_loss = network.hooks.loss is not None
+
+    def apply_class_rates(self, rates: ClassRates, assumed: ClassRates) -> None:
+        """Also makes `classifier.state_dict()` warn if the head cannot hold the rates."""
+        super().apply_class_rates(rates, assumed)
+        if len(self._spec.head) == 1 and assumed.source == EQUAL and rates.values != assumed.values:
+            self.classifier.register_state_dict_pre_hook(_warn_of_missing_rates)
 
     def __call__(self, inputs: Any = None, *more: Any, **named: Any) -> Any:
         """Also with named arguments alone, as in `model(**batch)`."""

@@ -35,10 +35,14 @@ from bflnode.fl.tensors.weights import Tensors
 
 from .fitting import cross_entropy, fit
 from .own_classes import with_class_names, with_model_labels
+from .own_comparison import compare_step
 from .own_data import LazyInputs, as_dataset, imported_data, unlabelled_data
 from .own_site import OwnSite, Response
 
 CHECK_SAMPLES = 8
+
+COMPARED_SAMPLES = 4
+"""Few, because a site with a GPU compares a large model's step on its CPU too."""
 
 CHECK_STEPS = 3
 """A mask may alternate, and a moving average may change only in the second step."""
@@ -314,6 +318,7 @@ def try_training(site: OwnSite, _: Tensors, *, metric: str = "") -> Response:
     """
     if (data := _loaded(site, "train")) is None:
         return {}, {}
+    compare_site_step(site.network, data)
     module = site.network.build(shares_frozen=False)
     _take_steps(site, module, data)
     names = _evaluated_names(site, module) if site.has_evaluate else set()
@@ -324,6 +329,12 @@ def try_training(site: OwnSite, _: Tensors, *, metric: str = "") -> Response:
             "that evaluate(model, data, config) returns"
         )
     return {}, {}
+
+
+def compare_site_step(network: OwnNetwork, data: LabelledData) -> None:
+    """`compare_step` on a few training samples; raises `OwnModelError`."""
+    with seeded(0):
+        compare_step(network, _check_batch(data, "cpu", COMPARED_SAMPLES))
 
 
 def _loaded(site: OwnSite, split: str) -> LabelledData | None:

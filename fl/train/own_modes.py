@@ -64,5 +64,8 @@ class OwnModes:
         """The exchanged tensors that get no gradient, except the statistics of BatchNorm layers in training mode."""
         layers = [layer for layer in self._module.modules() if isinstance(layer, _BatchNorm) and layer.training]
         statistics = {id(buffer) for layer in layers for buffer in layer.buffers()}
-        state = self._module.state_dict(keep_vars=True)
-        return {name: one for name, one in state.items() if not one.requires_grad and id(one) not in statistics}
+        own = own_part(self._module)
+        assert own is not None, "built-in networks have no such state"
+        state = own.model.state_dict(keep_vars=True)
+        exchanged = {name: state[name] for name in own.state_dict()}
+        return {name: one for name, one in exchanged.items() if not one.requires_grad and id(one) not in statistics}

@@ -6,7 +6,10 @@ Callers load, measure and store the models. The round yields each `Fit`, so that
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+import numpy as np
+
 from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.data.user_loaders import BatchOrder
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.networks import Classifier, get_tensors
 from bflnode.fl.models.own_network import OwnNetwork
@@ -72,10 +75,17 @@ class SiteRound:
         return model
 
     def _learner(self, module: Classifier) -> Classifier | WithPrior:
-        """The module as the site trains it: with the label prior, if it has one."""
+        """The module with the label prior of the site's samples, if it has a prior."""
         if not (self.training.has_prior and self._has_classes):
             return module
         return with_prior(module, self.counts or self.data.histogram())
+
+    def _with_drawn_prior(self, model: Classifier | WithPrior) -> Classifier | WithPrior:
+        """The model as the site trains it: a user's sampler, which may balance the classes, decides the prior."""
+        if not isinstance(model, WithPrior) or self.counts or (order := self._order) is None:
+            return model
+        counts = np.bincount(self.data.labels, order.expected_draws(), self.data.classes)
+        return with_prior(model.classifier, counts.tolist())
 
     def work(
         self,
@@ -97,7 +107,7 @@ class SiteRound:
         """
         config = self._configured()
         model = self._learner(module)
-        losses = yield from learning(model, self.data, config, on_progress, start=start)
+        losses = yield from learning(self._with_drawn_prior(model), self.data, config, on_progress, start=start)
         module.zero_grad()  # the copies below then reuse that memory
         trained = get_tensors(module)
         if not (self.training.personalises and self._has_classes):
@@ -120,9 +130,13 @@ class SiteRound:
         personalise(model, start, None, self.data, self._configured(), smooths_rates=smooths, trained=average)
 
     def _configured(self) -> TrainingConfig:
-        order = batch_order(self.data) if isinstance(self.architecture, OwnNetwork) else None
+        order = self._order
         config = self.config if order is None else replace(self.config, batch_size=order.batch_size)
         return self.training.configured(config, self.architecture, len(self.data))
+
+    @property
+    def _order(self) -> BatchOrder | None:
+        return batch_order(self.data) if isinstance(self.architecture, OwnNetwork) else None
 
     @property
     def _has_classes(self) -> bool:

@@ -348,6 +348,11 @@ class RecipeStore:
         data = recipe_input(dataset)
         return self._run_once(installation, lambda: class_counts(installation, data, RecipeConfig(device="cpu")))
 
+    def check_splits(self, installation: Installation, dataset: Path) -> None:
+        """Check the result of `load_data` on a task's file, as `add` does for a folder; raises `RecipeFailedError`."""
+        if recipe_input(dataset) == dataset:
+            self._run_once(installation, lambda: count_samples(installation, dataset, self._config()))
+
     def check_base_model(self, installation: Installation) -> None:
         """Build an approved recipe's model; raises `RecipeFailedError` unless it has the task's frozen tensors."""
         self._run_once(installation, lambda: build_model(installation, None, self._config()))

@@ -5,7 +5,7 @@ Import this only after `library.use_library`.
 
 import pkgutil
 import traceback
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, cast
@@ -23,9 +23,9 @@ from bflnode.fl.support.devices import batching, current_batching
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.fl.train.fitting import DivergenceError, TrainingConfig, TrainingError
-from bflnode.fl.train.own_check import ModelCheck, stored_samples, tried_network
+from bflnode.fl.train.own_check import ModelCheck, compare_site_step, stored_samples, tried_network
 from bflnode.fl.train.own_classes import with_model_labels
-from bflnode.fl.train.own_data import as_dataset, first_input, lazy_data, user_loader
+from bflnode.fl.train.own_data import as_dataset, batch_order, first_input, lazy_data, user_loader
 from bflnode.fl.train.own_site import evaluate_model, train_round
 from bflnode.fl.train.unlabelled import UnlabelledSplitError, skips_unlabelled
 
@@ -33,7 +33,8 @@ from .adapter import Config, exchanged, seed_all, seed_call
 from .channel import Arrays, Failure, Fault, OwnedArrays, alert, warn
 from .local_tensors import require_same_precision
 from .native import metric_numbers, with_settings
-from .splits import Split
+from .overlap import require_disjoint
+from .splits import GlobalGenerators, Split
 
 
 class ModuleRecipe:
@@ -47,6 +48,7 @@ class ModuleRecipe:
 
     def __init__(self, code: Any) -> None:
         self._code = code
+        self._generators = GlobalGenerators(code)
         self._built: OwnNetwork | None = None
         self._spec: ModuleSpec | None = None
         self._site: object = None
@@ -164,12 +166,24 @@ class ModuleRecipe:
             case "declare" | "build":
                 return {}, {}
             case "count":
+                self._check_site()
                 return {"samples": len(self.data("train"))}, {}
             case "train":
                 response, models = train_round(self, bundled({"start": tensors}))
                 return response["training"], unbundled(models)["trained"]
         response, _ = evaluate_model(self, tensors)
         return {"metrics": {}} if self._call.is_pooled and self._has_stand_in else response, {}
+
+    def _check_site(self) -> None:
+        """Refuse at approval what would fail in the first round, or train wrongly."""
+        train = self.data("train")
+        self.data("test")
+        if self._loads_data:
+            require_disjoint(self._splits["train"], self._splits["test"])
+        with self._splits["train"].evaluation() if self._splits else nullcontext():
+            if order := batch_order(train):
+                order.epoch()
+            compare_site_step(self.network, train)
 
     def _require_test_labels(self) -> None:
         """Public datasets often have an unlabelled test split, which must be refused before a payment or a round."""
@@ -186,7 +200,9 @@ class ModuleRecipe:
     def _load(self, split: str) -> None:
         if self._loads_data:
             seed_all(0)  # a random train/test split must be the same in every process
-            self._add_dataset(split, with_settings(self._code.load_data, self._call, self.path, split))
+            with self._generators.rewound():
+                loaded = Split(with_settings(self._code.load_data, self._call, self.path, split))
+            self._add_dataset(split, loaded)
             self._report_loader(split)
             return
         stored = stored_samples(self.path)
@@ -196,18 +212,18 @@ class ModuleRecipe:
             self._try(self._data["train"])
         else:
             records = getattr(stored.splits[split], "data", stored.splits[split])
-            self._add_dataset(split, as_given(samples, records, split, self.network.hooks.form.collate))
+            self._add_dataset(split, Split(as_given(samples, records, split, self.network.hooks.form.collate)))
         if self.network.scores and not self.network.label_names and names != numbered_classes(len(names)):
             alert(
                 "the task names no classes, so this site numbers its own: unless all sites have the same classes, "
                 "publish the task again with `classes`"
             )
 
-    def _add_dataset(self, split: str, samples: Any) -> None:
-        self._splits[split] = Split(samples)
+    def _add_dataset(self, split: str, loaded: Split) -> None:
+        self._splits[split] = loaded
         # Before a task exists, it may still name the classes of stored data.
         knows_classes = self._loads_data or self._tried_on is None
-        labelled = with_model_labels(samples, self.network, alert if knows_classes else lambda _: None)
+        labelled = with_model_labels(loaded.samples, self.network, alert if knows_classes else lambda _: None)
         data = self._data[split] = lazy_data(labelled, self.network)
         if split == "test" and _is_random(data):
             alert("the test samples differ between reads, so the metrics are not repeatable: augment only in training")

@@ -27,7 +27,8 @@ from .local_tensors import (
     warn_of_omitted_parameters,
     warn_of_outside_parameters,
 )
-from .splits import Split, Splits
+from .overlap import require_disjoint
+from .splits import GlobalGenerators, Split, Splits
 from .subsets import has_class_names, sample_count, subset
 
 _FUNCTIONS = ("build_model", "train")
@@ -72,6 +73,7 @@ class NativeRecipe:
         self._site: object = None
         self._local: LocalTensors | None = None
         self._splits = Splits()
+        self._generators = GlobalGenerators(code)
         self._base: tuple[int, ...] | None = None
         self._built_bytes = 0
         self.has_baseline = getattr(code, "BASELINE", False) is True
@@ -117,9 +119,12 @@ class NativeRecipe:
         return callable(getattr(self._code, "evaluate", None))
 
     def count(self, data: Path, config: Config) -> int:
-        """The length of the training split, or of a DataLoader's dataset."""
+        """The length of the training split, or of a DataLoader's dataset; raises `Failure` if the splits overlap."""
         self._enter_site(data, config)
-        return sample_count(self._split(data, "train", config).samples)
+        train = self._split(data, "train", config)
+        if self._loads_data and self.evaluates(data, config):
+            require_disjoint(train, self._split(data, "test", config))
+        return sample_count(train.samples)
 
     def train(
         self, tensors: OwnedArrays, data: Path, config: Config, *, shown: Config | None = None, limit: int = 0
@@ -303,9 +308,13 @@ class NativeRecipe:
                 samples = _stored_data().stored_split(data, name, labels, getattr(self._code, "collate", None))
             return _with_labels(samples, labels) if not self._loads_data or has_class_names(samples) else samples
 
+        def loaded_split() -> Split:
+            with self._generators.rewound():
+                return Split(load())
+
         # Validators must agree on the loss of a validation set, whichever models each has evaluated before.
         is_validation_set = data.parent == config.state
-        split = Split(load()) if is_validation_set else self._splits.get(name, load)
+        split = loaded_split() if is_validation_set else self._splits.get(name, loaded_split)
         seed_call(config)
         return split
 

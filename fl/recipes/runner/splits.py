@@ -11,7 +11,7 @@ import random
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import chain, islice
 from pathlib import Path
@@ -93,17 +93,43 @@ class Split:
         self.is_reusable = self.is_reusable and _content(self.samples) == self._content
 
 
+class GlobalGenerators:
+    """The random generators in the global variables of a recipe that has just been imported, and of its modules.
+
+    A script splits its data once, but `load_data` runs for each split. So every call finds them as they were at first.
+    """
+
+    def __init__(self, recipe: Any) -> None:
+        file = getattr(recipe, "__file__", None)
+        folder = f"{Path(file).parent}{os.sep}" if file else None
+        files = ((module, getattr(module, "__dict__", {}).get("__file__")) for module in list(sys.modules.values()))
+        modules = [module for module, path in files if folder and str(path).startswith(folder)]
+        values = (value for module in (recipe, *modules) for name, value in vars(module).items() if name[:2] != "__")
+        generators = {id(part): part for value in list(values) for part in _parts(value) if _is_own_generator(part)}
+        self._first_states = [(generator, _state(generator)) for generator in generators.values()]
+
+    @contextmanager
+    def rewound(self) -> Iterator[None]:
+        """Afterwards, a generator that had been used continues where it was, so that noise never repeats."""
+        with ExitStack() as restore:
+            for generator, first in self._first_states:
+                if _json(present := _state(generator)) != _json(first):
+                    restore.callback(_set_state, generator, present)
+                    _set_state(generator, first)
+            yield
+
+
 class Splits:
     """The loaded splits of one site."""
 
     def __init__(self) -> None:
         self._kept: dict[str, Split] = {}
 
-    def get(self, name: str, load: Callable[[], Any]) -> Split:
+    def get(self, name: str, load: Callable[[], Split]) -> Split:
         """The kept split, or else a newly loaded one."""
         if name not in self._kept or not self._kept[name].is_reusable:
             self._kept.pop(name, None)  # frees its memory first
-            self._kept[name] = Split(load())
+            self._kept[name] = load()
         return self._kept[name]
 
 

@@ -17,6 +17,7 @@ from bflnode.fl.models.frozen_names import declared_names
 from bflnode.fl.models.own_network import OwnModelError, own_network
 from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.train.fitting import TrainingConfig, fit
+from bflnode.fl.train.own_check import COMPARED_SAMPLES
 from bflnode.fl.train.own_data import lazy_data
 
 from .test_own_contract import EPOCHS, RATE, Task, X, Y, mlp, slope_step
@@ -221,7 +222,7 @@ def test_the_trial_takes_three_small_steps_and_leaves_the_initial_weights(tmp_pa
         return slope_step(model, batch)
 
     try_training(Task(tmp_path, lambda: template, (X[:samples], X[:samples]), step=step), size)
-    assert sizes == taken
+    assert sizes == [COMPARED_SAMPLES] * 2 + taken
     torch.testing.assert_close(template.state_dict(), initial, rtol=0, atol=0)
 
 

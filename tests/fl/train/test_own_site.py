@@ -3,6 +3,7 @@
 import re
 import tracemalloc
 from dataclasses import replace
+from functools import cache
 from types import SimpleNamespace
 
 import numpy as np
@@ -220,7 +221,7 @@ def test_a_named_head_replaces_the_last_layer_of_a_model_that_cannot_be_traced(t
         ({"build_model": lambda: nn.Sequential(nn.Linear(4, 3), nn.Softmax(1))}, "remove any softmax"),
         ({"build_model": lambda: nn.Sequential(nn.Linear(4, 3), nn.ReLU())}, "remove any softmax"),
         ({"build_model": Untraceable}, 'set HEAD = "head"'),
-        ({"build_model": closure}, "still calls the original's Linear"),
+        ({"build_model": cache(closure)}, "still calls the original's Linear"),
         ({"HEAD": "fc"}, "names no torch.nn.Linear"),
         ({"CLASSES": ["a", "b"]}, "2 names, but the head has 3"),
         ({"INPUT_SHAPE": (5,)}, "the model takes (5,)"),

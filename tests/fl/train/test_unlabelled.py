@@ -190,4 +190,4 @@ def test_minus_one_in_another_format_is_refused_with_advice_that_works(site):
 
     labelled = Subset(plain, [1, 2, 4, 5])
 
-    assert site(labelled, labelled)[1]("count")[0] == {"samples": 4}
+    assert site(labelled, Subset(labelled, [0, 1]))[1]("count")[0] == {"samples": 4}

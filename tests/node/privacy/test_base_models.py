@@ -174,3 +174,12 @@ async def test_a_running_node_stays_out_and_tells_its_owner(tmp_path):
         assert PARTICIPANTS.get(node.chain.tree, participant_key(task, node.key.account)) is None
     assert (failure.error_type, failure.round, COMPARE in failure.error) == ("RecipeUnusableError", 0, True)
     assert (approved.exit_code, COMPARE in approved.stderr) == (1, True)
+
+
+def test_a_site_whose_file_gives_overlapping_splits_does_not_register(tmp_path):
+    site = RecipeSite(tmp_path, "def load_data(path, split): return np.eye(9), np.arange(9)")
+    site.command("data", "add", "digits", "digits")
+    site.allow("digits")
+    with_loop(site, ModuleSpec(loads_data=True))
+    with pytest.raises(RecipeFailedError, match="unusable model or dataset"):
+        site.register(1, "digits")

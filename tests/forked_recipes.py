@@ -10,13 +10,13 @@ import subprocess
 from types import SimpleNamespace
 
 from bflnode.fl.recipes import process
-from bflnode.node.ingest import recipe_sandbox
+from bflnode.node.config import default_sandbox
 from tests.ready_python import REAL_PYTHON, RECIPE_IMPORTS, ready_python
 
 
 def fork_recipes():
     """Apply this to the present process and its forks."""
-    recipe_sandbox.IS_DEFAULT = False
+    default_sandbox.IS_DEFAULT = False
     process.subprocess = SimpleNamespace(**vars(subprocess) | {"Popen": _start_supervisor})
 
 

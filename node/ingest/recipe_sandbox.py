@@ -14,14 +14,12 @@ from bflnode.fl.recipes.installation import RecipeError, Sandbox
 from bflnode.fl.recipes.runner.channel import MISSING_PREFIX
 from bflnode.fl.recipes.sandbox import require_sandbox
 from bflnode.node.config.default_home import DEFAULT_HOME
+from bflnode.node.config.default_sandbox import has_default_sandbox
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import load_configuration, shard_path
 from bflnode.storage.durable import matching_paths
 
 from .datasets import SUFFIX, summary
-
-IS_DEFAULT = True
-"""Whether a recipe runs in the sandbox if neither an option nor a home's setting decides."""
 
 _SECRET_VARIABLES = ("BFLNODE_PASSPHRASE_FILE", "BFLNODE_RPC_TOKEN_FILE", "CREDENTIALS_DIRECTORY")
 
@@ -64,7 +62,7 @@ def uses_sandbox(choice: bool | None = None, readable: Sequence[object] = ()) ->
     """Whether a command without a home uses the sandbox, given its options; raises `RecipeError` if they conflict."""
     if choice is False and readable:
         raise RecipeError("--sandbox-read needs the sandbox: leave out --no-sandbox")
-    return IS_DEFAULT or bool(readable) if choice is None else choice
+    return (has_default_sandbox() or bool(readable)) if choice is None else choice
 
 
 def homeless_sandbox(readable: Iterable[Path]) -> Sandbox:

@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from bflnode.node.config import default_sandbox
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.ingest import recipe_sandbox
 from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.testnets.consortium import approve_code, make_consortium
 from bflnode.node.testnets.folder import load_testnet
@@ -40,7 +40,7 @@ EXPERIMENT = 'name = "results"\nrecipe = "code"\nrounds = {}\nclients = 2\nmetho
 def _partner(tmp_path, monkeypatch):
     """A recipe that needs the file `base`, and copies `secret` to `stolen` if it can."""
     skip_without_bubblewrap()
-    monkeypatch.setattr(recipe_sandbox, "IS_DEFAULT", True)
+    monkeypatch.setattr(default_sandbox, "IS_DEFAULT", True)
     monkeypatch.chdir(write_files(tmp_path, {"base": "", "secret": "", "own.toml": EXPERIMENT.format(1)}))
     with (tiny_recipe(tmp_path / "code") / "recipe.py").open("a") as file:
         file.write(reach())

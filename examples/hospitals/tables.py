@@ -59,7 +59,9 @@ def main() -> None:
     folder = Path(sys.argv[1])
     folder.mkdir(parents=True, exist_ok=True)
     for hospital, name in PUBLISHED.items():
-        rows = made_up(hospital) if len(sys.argv) == 2 else published(Path(sys.argv[2]) / name)
+        rows = list(made_up(hospital) if len(sys.argv) == 2 else published(Path(sys.argv[2]) / name))
+        if any(row[COLUMNS.index("cholesterol")] in (0, "0") for row in rows):  # it was not measured
+            (folder / f"{hospital}.toml").write_text('missing.cholesterol = ["0"]\n')
         with (folder / f"{hospital}.csv").open("w", newline="", encoding="ascii") as file:
             csv.writer(file, lineterminator="\n").writerows([COLUMNS, *rows])
 

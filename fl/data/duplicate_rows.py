@@ -59,7 +59,7 @@ def find_pooled_repeats(sites: Sequence[tuple[NDArray[np.float64], Keys | None]]
     """`find_repeats` for each site, where a row's copy may be at any site. Takes a few sorts per column at most."""
     tables = [_once_per_person(values, units) for values, units in sites]
     bounds = np.cumsum([len(one) for one in tables])[:-1]
-    keys = np.concatenate([_row_keys(one) for one in tables])
+    keys = np.concatenate([row_keys(one) for one in tables])
     equals = _group_sizes(keys)
     parts = np.split(np.arange(len(keys)), bounds)
     if not any(_are_many(keys[rows], equals[rows] > 1) for rows in (np.arange(len(keys)), *parts)):
@@ -105,7 +105,7 @@ def _expected_equals(
 def _once_per_person(values: NDArray[np.float64], units: Keys | None) -> NDArray[np.float64]:
     if units is None:
         return values
-    first = np.unique(_row_keys(values) + units, return_index=True)[1]
+    first = np.unique(row_keys(values) + units, return_index=True)[1]
     return values if len(first) == len(values) else values[first]
 
 
@@ -114,7 +114,7 @@ def _group_sizes(keys: Keys) -> NDArray[np.intp]:
     return counts[places]
 
 
-def _row_keys(values: NDArray[np.float64]) -> Keys:
+def row_keys(values: NDArray[np.float64]) -> Keys:
     """The sum of the cells' hashes, so that a subtraction leaves a column out."""
     keys = np.zeros(len(values), np.uint64)
     for column in range(values.shape[1]):

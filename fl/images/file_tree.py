@@ -138,7 +138,7 @@ def _members_of_folder(folder: Path, progress: Progress) -> Iterator[tuple[PureP
     paths = sorted(islice(_below(folder, ()), MAX_FILES + 1), key=lambda path: path.parts)
     if len(paths) > MAX_FILES:
         raise DatasetError(f"{folder} has over {MAX_FILES} files: use fewer")
-    _refuse_unreachable(folder, [path for path in paths if _is_image(PurePosixPath(path))])
+    _refuse_unreachable(folder, [path for path in paths if _is_image(PurePosixPath(path)) or path.is_symlink()])
     for done, path in enumerate(paths):
         progress(done, len(paths))
         name = "/".join(path.parts[len(folder.parts) :])
@@ -146,9 +146,9 @@ def _members_of_folder(folder: Path, progress: Progress) -> Iterator[tuple[PureP
     progress(len(paths), len(paths))
 
 
-def _refuse_unreachable(folder: Path, images: list[Path]) -> None:
-    """Name all images that are somewhere else or somebody else's: they aren't broken, and a person can get at them."""
-    found = [path for path in images if not os.access(path, os.R_OK)]
+def _refuse_unreachable(folder: Path, paths: list[Path]) -> None:
+    """Refuse unreadable images, and broken links, each of which may stand for a whole folder of images."""
+    found = [path for path in paths if not os.access(path, os.R_OK)]
     if not found:
         return
     named = [printable(path.relative_to(folder).as_posix()) for path in found[:MAX_NAMED]]
@@ -157,7 +157,8 @@ def _refuse_unreachable(folder: Path, images: list[Path]) -> None:
     cause = "check their permissions"
     if link is not None:
         cause = f"links are broken, such as the link to {printable(str(link.readlink()))}: is that disk mounted?"
-    raise DatasetError(f"{folder}: {len(found)} images cannot be read, {cause} ({', '.join(named)}{more})")
+    kind = "images" if all(_is_image(PurePosixPath(path)) for path in found) else "files or folders"
+    raise DatasetError(f"{folder}: {len(found)} {kind} cannot be read, {cause} ({', '.join(named)}{more})")
 
 
 def _below(folder: Path, above: tuple[Path, ...]) -> Iterator[Path]:

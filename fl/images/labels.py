@@ -1,9 +1,10 @@
 """Labels tables: the class, patient and split of each image, from a table with a row per image or per patient.
 
-Columns are chosen by name and cells are read one by one, so no row changes the meaning of another.
+Columns other than the split are chosen by name, and cells are read one by one, so no row changes the label of another.
 """
 
 import unicodedata
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
@@ -115,9 +116,9 @@ def place_by_table(
     used = {row for rows in rows_of.values() for row in rows}
     excluded = _excluded_rows(table, mapping, notes)
     left_out = {name for name, rows in rows_of.items() if not excluded.isdisjoint(rows)}
-    target, read = _labels(table, options, (key, patient), mapping, used - excluded)
+    split = _column(table, "", SPLIT_COLUMNS) or _split_column(table, options.target)
+    target, read = _labels(table, options, (key, patient, split), mapping, used - excluded)
     labels, patient = read.names, None if names_no_column else patient
-    split = _column(table, "", SPLIT_COLUMNS)
     patients, parts = ([""] * table.rows if column is None else _texts(column) for column in (patient, split))
     placed = {}
     for name, rows in rows_of.items():
@@ -145,6 +146,7 @@ def place_by_table(
     notes.append(
         f"classes are from column {target!r} of {printable(table.path.name)}"
         + ("" if patient is None else f", patients from {patient.name!r}")
+        + ("" if split is None or name_key(split.name) in SPLIT_COLUMNS else f", the split from {split.name!r}")
         + "".join(f"; left out {len(found)} {kind} ({examples(found)})" for kind, found in unmatched.items() if found)
     )
     notes += (*table.notes, *read.notes)
@@ -154,6 +156,20 @@ def place_by_table(
 def _column(table: Table, stated: str, usual: Iterable[str]) -> Column | None:
     name = stated or next(filter(table.has, usual), "")
     return table.column(name) if name else None
+
+
+def _split_column(table: Table, target: str) -> Column | None:
+    """The column of any name, such as `fold`, whose cells mostly say `train` or `test`."""
+    found = []
+    for column in table.columns:
+        if column.texts is not None and name_key(column.name) not in (name_key(target), *LABEL_COLUMNS):
+            parts = Counter(SPLITS.get(text.lower()) for text in _texts(column))
+            if parts["train"] and parts["test"] and parts[None] < table.rows / 2:
+                found.append(column)
+    if found[1:]:
+        names = examples([column.name for column in found])
+        raise DatasetError(f"{table.path}: each of the columns {names} gives a train/test split: call one `split`")
+    return found[0] if found else None
 
 
 def _texts(column: Column) -> list[str]:

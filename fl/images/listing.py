@@ -312,11 +312,12 @@ def _layout_notes(
 
 
 def _with_folder_labels(listing: ImageListing, placed: _Placed, classes: tuple[str, ...]) -> _Placed:
-    """Read the folders' names as labels. Where spellings differ, the training set's is kept."""
+    """Read the folders' names as labels, none of which is a missing value. The training set's spelling is kept."""
     trained = sorted({one.class_name for one in placed.values() if one.part != "test"})
     tested = unknown(sorted({one.class_name for one in placed.values()}), classes)
     same = {name: trained[found] for name in tested if (found := number_of(name, trained)) is not None}
-    read = read_labels([same.get(one.class_name, one.class_name) for one in placed.values()], LabelRules(classes))
+    spellings = [same.get(one.class_name, one.class_name) for one in placed.values()]
+    read = read_labels(spellings, LabelRules(classes, missing=()))
     if read.multiple:
         raise DatasetError(f"{listing.path}: the folder {examples(read.multiple)} names several classes: rename it")
     labelled = {

@@ -104,6 +104,7 @@ class ImageReader:
         """Take the shape, range and version of `decode_image`, or a thread-safe function to call in its place.
 
         With `is_published`, images whose headers say that they may show the patient's name are left out.
+        Screenshots and dose reports are left out of all labelled images.
         """
         if shape is not None and shape[0]:
             require_channels(shape[0])
@@ -215,6 +216,9 @@ class ImageReader:
             return
         if self._is_published and IDENTIFYING.intersection(decoded.remarks):
             self._identifying.append(name)
+            return
+        if self._listing.class_names and Remark.SCREENSHOT in decoded.remarks:
+            self._unread[name] = "is a screenshot or dose report, not a slice, and may show the patient's name"
             return
         for remark in decoded.remarks:
             self._remarks.setdefault(remark, []).append(name)

@@ -8,7 +8,13 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.tables.schemas.mapping import NO_UNIT
-from bflnode.fl.tables.schemas.persons import BLANK, has_identifier_name, hash_identifiers, unit_candidates
+from bflnode.fl.tables.schemas.persons import (
+    BLANK,
+    category_doubt,
+    has_identifier_name,
+    hash_identifiers,
+    unit_candidates,
+)
 from bflnode.fl.tables.values.table import Column, Kind
 
 from .arrays import as_array, is_missing, is_pandas
@@ -21,20 +27,21 @@ def find_frame_unit(datasets: Iterable[Any]) -> str:
     """The column or index level that identifies the person in the DataFrames of a program's data; empty if none does.
 
     Raises:
-        DatasetError: there are several `unit_candidates`.
+        DatasetError: there are several `unit_candidates`, or the only one may be a category.
     """
-    found: dict[str, None] = {}
+    columns: list[Column] = []
     for frame in (frame for data in datasets for frame in _frames(data)):
         levels = ((name, frame.index.get_level_values(name)) for name in frame.index.names if isinstance(name, str))
         named = (
             pair for pair in (*levels, *frame.items()) if isinstance(pair[0], str) and has_identifier_name(pair[0])
         )
-        found |= dict.fromkeys(one.name for one in unit_candidates(_column(cells, name) for name, cells in named))
+        columns += unit_candidates(_column(cells, name) for name, cells in named)
+    found = dict.fromkeys(column.name for column in columns)
+    remedy = f'give unit="COLUMN", or unit="{NO_UNIT}" if each row is a different person'
     if len(found) > 1:
-        raise DatasetError(
-            f'each of the columns {printable(", ".join(found))} may identify the person: give unit="COLUMN", or '
-            f'unit="{NO_UNIT}" if each row is a different person'
-        )
+        raise DatasetError(f"each of the columns {printable(', '.join(found))} may identify the person: {remedy}")
+    if columns and (doubt := category_doubt(columns)):
+        raise DatasetError(f"{doubt}: {remedy}")
     return next(iter(found), "")
 
 

@@ -67,7 +67,6 @@ class TableOptions:
         shared_read: may already hold the table.
         accepts_unlisted: given the finding's text, whether the owner counts values that the schema does not list as
             `other`. It comes from commands that have `--accept-unlisted`; None refuses such a table.
-        checks_hints: whether the schema's hints on codes can stop the table.
         _review: asks the owner about a table that would be refused, and returns the options with the answers.
     """
 
@@ -82,7 +81,6 @@ class TableOptions:
     excluded: tuple[str, ...] = field(default=(), kw_only=True)
     shared_read: SharedRead | None = field(default=None, compare=False, repr=False)
     accepts_unlisted: Callable[[str], bool] | None = field(default=None, compare=False, repr=False)
-    checks_hints: bool = field(default=True, kw_only=True)
     _review: "Callable[[Path, TableOptions], TableOptions] | None" = field(default=None, compare=False, repr=False)
 
 
@@ -100,7 +98,6 @@ class SiteTable:
         answers_text: the file of these; empty if there is none.
         findings: warnings and questions about the answers, the privacy unit and the way the file was read.
         mapped_cells: `LabelledData.mapped_cells` for the rows of `table`, if it was read with a schema.
-        checks_hints: as in `TableOptions`.
         is_unit_found: whether `find_unit` has chosen the table's privacy unit.
     """
 
@@ -110,12 +107,11 @@ class SiteTable:
     answers_text: bytes
     findings: tuple[Finding, ...] = ()
     mapped_cells: NDArray[np.uint32] | None = field(default=None, compare=False, repr=False)
-    checks_hints: bool = True
     is_unit_found: bool = False
 
     def check(self, schema: Schema) -> Checked:
         """Validate the table against the schema with which it was read, including the findings from reading."""
-        result = checked(self.table, schema if self.checks_hints else schema.without_hints(), self.answers)
+        result = checked(self.table, schema, self.answers)
         findings = sorted([*self.findings, *result.findings], key=lambda finding: not finding.is_serious)
         return replace(result, findings=tuple(findings))
 
@@ -235,9 +231,7 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
             raise DatasetError(_with_doubts(f"{error}. Correct --unit, or `unit` in {place}", whole)) from error
         units = hash_identifiers(column, mapping.reading.missing_in(column.name) or ())
         whole = replace(whole, unit=column.name, units=units)
-    return SiteTable(
-        whole, 0, mapping, text, checks_hints=options.checks_hints, is_unit_found=bool(unit and not stated)
-    )
+    return SiteTable(whole, 0, mapping, text, is_unit_found=bool(unit and not stated))
 
 
 def _check_excluded(table: Table, schema: Schema, mapping: ColumnMapping, excluded: Sequence[str]) -> None:

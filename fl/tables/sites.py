@@ -46,7 +46,7 @@ def common_schema(
 
     Usual numbers are those of the largest site: by them a site is noticed that has another unit. A column with a single
     value at each site is left out: it only says which site that is. A site that contradicts the largest site's hints
-    gets a warning; with `keeps_hints`, the schema also has them.
+    gets a warning. With `keeps_hints`, the schema has them instead, so that the site's own check stops it.
 
     Raises:
         DatasetError: there is no such target, or it can't be cut into classes.
@@ -96,9 +96,11 @@ def common_schema(
     numeric_target, time = (_usual_outcome(column, largest) for column in (schema.numeric_target, schema.time))
     schema = replace(schema, columns=tuple(usual), numeric_target=numeric_target, time=time)
     hinted = with_hints(schema, ensure_parsed(largest, schema, EMPTY_MAPPING))
+    if keeps_hints:
+        return hinted
     for table in tables:
         _warn_of_other_codes(table, hinted, shares_file=sum(one.path == table.path for one in tables) > 1)
-    return hinted if keeps_hints else schema
+    return schema
 
 
 def with_pooled_scales(schema: Schema, tables: Sequence[Table]) -> Schema:
@@ -114,7 +116,7 @@ def with_pooled_scales(schema: Schema, tables: Sequence[Table]) -> Schema:
 
 
 def _warn_of_other_codes(table: Table, hinted: Schema, *, shares_file: bool) -> None:
-    """Non-IID sites can contradict hints too, so hints that nobody has reviewed stop no site."""
+    """An experiment may skew or corrupt its sites on purpose, so the hints stop none of them."""
     columns = tuple(one for one in hinted.columns if table.has(one.name))
     if not columns or hinted == hinted.without_hints():
         return

@@ -98,6 +98,11 @@ class HomeLayout:
         return self.root / "config" / "offers.json"
 
     @property
+    def filters_file(self) -> Path:
+        """The columns by which datasets leave out rows, JSON."""
+        return self.root / "config" / "filters.json"
+
+    @property
     def origin_file(self) -> Path:
         """How the home was made, JSON."""
         return self.root / "config" / "origin.json"

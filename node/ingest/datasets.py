@@ -95,6 +95,7 @@ class Summary:
         has_classes: False for such samples if their targets are not classes.
         label_names: the names of a Hugging Face `ClassLabel`, by which a recipe's process renumbers the labels.
         has_digests: whether each sample has the hash of its original record, as imported image files do.
+        mapping: the stored column mapping, as in `Shard.answers`.
     """
 
     input_shape: tuple[int, int, int]
@@ -112,6 +113,7 @@ class Summary:
     has_classes: bool = True
     label_names: tuple[str, ...] = ()
     has_digests: bool = field(default=False, compare=False)
+    mapping: bytes = field(default=b"", compare=False, repr=False)
 
     @property
     def is_table(self) -> bool:
@@ -361,6 +363,7 @@ def summary_of(shard: Shard) -> Summary:
         has_classes=shard.train.form is None or shard.train.form.has_classes,
         label_names=shard.train.form.class_label_names if shard.train.form else (),
         has_digests=shard.train.digests is not None,
+        mapping=shard.answers,
     )
 
 

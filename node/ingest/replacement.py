@@ -2,7 +2,7 @@
 
 import os
 import shlex
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -10,7 +10,6 @@ from pathlib import Path
 from bflnode.fl.data.folder_dataset import stored_folder
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard, printable
 from bflnode.fl.tables.mapping_file import read_mapping_file
-from bflnode.fl.tables.schemas.findings import mapping_line
 from bflnode.fl.tables.schemas.mapping import mapping_beside, parse_mapping
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.stored_mapping import (
@@ -22,7 +21,6 @@ from bflnode.fl.tables.schemas.stored_mapping import (
     without_encoding,
 )
 from bflnode.fl.tables.values.table import name_key
-from bflnode.fl.tables.views.export_changes import ExportChanges, Reversal, export_changes, reversals
 from bflnode.node.config.home import HomeError
 from bflnode.storage.durable import is_regular_file
 
@@ -34,20 +32,23 @@ class Replacement:
     """One import under a name that may be in use.
 
     Attributes:
+        name: of the stored dataset.
         replaced: the stored dataset; None if there is none, or it is a folder or unreadable.
+        earlier: the same with its exact values.
         source: the given source, with the stored privacy unit and column mapping unless it has its own. A
             mapping's `unit` does not replace the stored one, since a narrower unit would protect people less.
     """
 
     def __init__(self, name: str, path: Path, source: DataSource, unit: str = "") -> None:
         """`path` is the dataset's file, and `unit` the privacy unit of its policy."""
-        self._name, self._is_damaged = name, False
+        self.name, self._is_damaged = name, False
         self.replaced: Shard | None = None
-        self._table: Shard | None = None
+        self.earlier: Shard | None = None
         try:
             if is_regular_file(path) and stored_folder(path) is None:
                 self.replaced = load_shard(path, exact=False)
-                self._table = load_shard(path) if self.replaced.schema and not self.replaced.is_table else self.replaced
+                is_encoded = self.replaced.schema and not self.replaced.is_table
+                self.earlier = load_shard(path) if is_encoded else self.replaced
         except DatasetError:
             self._is_damaged = True
         self._mapping = StoredMapping(without_encoding(self.replaced.answers) if self.replaced else b"")
@@ -105,7 +106,7 @@ class Replacement:
             named = parse_mapping(mapping, Path()).unit
             if self._kept_unit and named and name_key(named) != name_key(self._kept_unit):
                 return printable(
-                    f"dataset {self._name} keeps its privacy unit {self._kept_unit}, although the column mapping has "
+                    f"dataset {self.name} keeps its privacy unit {self._kept_unit}, although the column mapping has "
                     f"the unit {named}: to change it, repeat the command with --unit {shlex.quote(named)}"
                 )
         return ""
@@ -113,14 +114,14 @@ class Replacement:
     def _advice(self) -> str:
         table = self._file if self._kind == TABLE else self.source.labels.table
         file = "LABELS.toml" if table is None else shlex.quote(str(mapping_beside(table)))
-        save = f"`bflnode data mapping {self._name} -o {file}`"
+        save = f"`bflnode data mapping {self.name} -o {file}`"
         if self._kind == TABLE:
             other = f"Or give --answers with your own mapping file, or with {os.devnull} for none"
         else:
             other = "The file must be beside the labels table, with its name; an empty one means no mapping"
         is_erased = bool(erased_entry_names(self._mapping.text))
         step = "and fill in the values" if is_erased else "before you edit it or check the table"
-        return f"The stored column mapping of dataset {self._name} applies: save it with {save} {step}. {other}"
+        return f"The stored column mapping of dataset {self.name} applies: save it with {save} {step}. {other}"
 
     def warnings(self, dataset: Shard) -> list[str]:
         """Whether the stored mapping was applied, which of its entries the new dataset lacks, and an unused `unit`."""
@@ -129,72 +130,21 @@ class Replacement:
 
     def _mapping_warnings(self, dataset: Shard) -> list[str]:
         if self._is_damaged:
-            return [f"the replaced dataset {self._name} was unreadable, so any column mapping of it was not applied"]
+            return [f"the replaced dataset {self.name} was unreadable, so any column mapping of it was not applied"]
         if self._mapping.is_used and dataset.answers:
             entries = shown(tuple(entry_names(self._mapping.text)))
-            return [f"the stored column mapping of dataset {self._name} was applied ({entries})"]
+            return [f"the stored column mapping of dataset {self.name} was applied ({entries})"]
         if self._kind not in (TABLE, IMAGES):
             return []
         kept = set(column_entry_names(dataset.answers))
-        lost = [name for name in column_entry_names(self._mapping.text) if name not in kept]
-        rules = [name.partition(".")[2] for name in lost if name.startswith(f"{LEAVE_OUT}.")]
-        others = tuple(name for name in lost if not name.startswith(f"{LEAVE_OUT}."))
+        stored = (name for name in column_entry_names(self._mapping.text) if not name.startswith(f"{LEAVE_OUT}."))
+        if not (lost := tuple(name for name in stored if name not in kept)):
+            return []
         remedy = "add it again with --answers FILE" if self._kind == TABLE else "add it again with its mapping file"
-        warnings = []
-        if rules:
-            warnings.append(
-                f"the replaced dataset left out rows by {', '.join(rules)}, and this one does not: "
-                f"if the file still has such rows, {remedy}"
-            )
-        if others:
-            warnings.append(
-                f"the replaced dataset's column mapping had {shown(others)}, and this one does not: "
-                f"if the file still has the earlier codes and units, {remedy}"
-            )
-        return warnings
-
-    def refuse_reversal(self, dataset: Shard, comparable: Callable[[Shard], Shard]) -> None:
-        """Raise `DatasetError` if a table that is not stored yet reverses a column of the one that it replaces.
-
-        An edit of the column's `value` lines confirms the change. The stored lines do not, even from a mapping file:
-        they may be what reverses a corrected export. `comparable` is `DatasetStore.comparable`.
-        """
-        if self._table is None:
-            return
-        for found in reversals(comparable(self._table), comparable(dataset)):
-            stored, given = (_mapped_codes(one.answers, found.column) for one in (self._table, dataset))
-            if not _is_confirmation(stored, given):
-                earlier, later = map(printable, found.example)
-                raise DatasetError(
-                    f"{printable(found.column)} would change for {found.persons:,} known persons, such as from "
-                    f"{earlier!r} to {later!r}, so its codes may be reversed. Dataset {self._name} is unchanged. "
-                    f"{self._reversal_advice(found, given)}"
-                )
-
-    def _reversal_advice(self, found: Reversal, given: Mapping[str, str]) -> str:
-        mapping, (earlier, later) = self.source.table.answers, found.example
-        remove = f"If the new rows are right, run `bflnode data remove {self._name}` first"
-        if self._file is None:
-            return remove
-        file = mapping if isinstance(mapping, Path) and mapping.is_file() else mapping_beside(self._file)
-        own = {meant: code for code, meant in given.items() if code != meant}
-        swap = _quoted_lines(found.column, {own.get(later, later): earlier, own.get(earlier, earlier): later})
-        kept = {code: code for code in found.example}
-        confirm = f"If the new rows are right, confirm that there: add {_quoted_lines(found.column, kept)}"
-        if kept.items() <= given.items():
-            confirm = f"If the new rows are right, confirm that there: delete {_quoted_lines(found.column, kept)}"
-        elif kept.keys() & given.keys():
-            confirm = remove
-        return f"If the stored rows are right, correct the codes in {file}, as with {swap}. {confirm}"
-
-    def changes(self, stored: Shard | None, comparable: Callable[[Shard], Shard]) -> ExportChanges | None:
-        """The known persons whose values differ in the newly stored dataset; None unless a table replaced a table.
-
-        `comparable` is `DatasetStore.comparable`.
-        """
-        if self._table is None or stored is None:
-            return None
-        return export_changes(comparable(self._table), comparable(stored))
+        return [
+            f"the replaced dataset's column mapping had {shown(lost)}, and this one does not: "
+            f"if the file still has the earlier codes and units, {remedy}"
+        ]
 
     def changed_inputs(self, dataset: Shard) -> list[str]:
         """For an import that names no task, schema or encoder: how it differs from one that may have named them."""
@@ -205,7 +155,7 @@ class Replacement:
             if not (before.schema and dataset.schema) or before.schema == dataset.schema:
                 return []
             now = "is now a registered table" if dataset.is_table else "now has another schema"
-            return [f"dataset {self._name} {now}: to keep its earlier schema, add it again with --schema or --task"]
+            return [f"dataset {self.name} {now}: to keep its earlier schema, add it again with --schema or --task"]
         warnings = []
         if before.train.class_names != dataset.train.class_names and self.source.class_names is None:
             warnings.append(
@@ -217,19 +167,3 @@ class Replacement:
             options = "--task" + " or --input-shape" * (self._kind == IMAGES)
             warnings.append(f"the shape was {was}, and is now {now}: to fit a task, add the data again with {options}")
         return warnings
-
-
-def _mapped_codes(mapping: bytes, column: str) -> dict[str, str]:
-    """The site's codes of a column, each with its meaning by a column mapping."""
-    codes = parse_mapping(mapping, Path("the column mapping")).value.get(column, {})
-    return {own: meant for own, meant in codes.items() if meant}
-
-
-def _is_confirmation(stored: Mapping[str, str], given: Mapping[str, str]) -> bool:
-    """Whether a mapping has a new line, or lacks only lines that kept a code. A lost translation confirms nothing."""
-    added, deleted = given.items() - stored.items(), stored.items() - given.items()
-    return bool(added) or (bool(deleted) and all(own == meant for own, meant in deleted))
-
-
-def _quoted_lines(column: str, codes: Mapping[str, str]) -> str:
-    return " and ".join(f"`{printable(mapping_line('value', column, meant, own))}`" for own, meant in codes.items())

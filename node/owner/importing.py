@@ -30,6 +30,7 @@ from bflnode.storage.durable import is_regular_file
 
 from .budget_notes import budget_warnings, left_out_warning, recovery_note, separate_budget_note
 from .grown_data import growth_warnings
+from .import_changes import ImportComparison
 from .inheritance import RelatedDatasets
 from .privacy_faults import changed_unit
 
@@ -68,6 +69,7 @@ def store_dataset(
     ask: Callable[[str], bool] | None = None,
     new_persons: bool = False,
     confirms_loss: bool = False,
+    comparison: ImportComparison | None = None,
 ) -> StoredDataset:
     """Store or replace a dataset that has been read. `data add` and both forms of `init` end here.
 
@@ -83,9 +85,11 @@ def store_dataset(
         ask: whether it holds people of the named dataset, where the node cannot tell; None to warn instead.
         new_persons: whether to leave out the persons whom another budget has used.
         confirms_loss: the owner confirms that the `lost_exports` are gone, and that this is a current export.
+        comparison: with what the site had, unless the home is new.
 
     Raises:
         DatasetError: a policy or a withdrawal forbids the import.
+        UnconfirmedChangesError: the comparison stops it.
     """
     gate, people, before = Gate(store), people or People(), pinned_table(store, context, name)
     policy, lost = policy or store.policy(name), lost_exports(store, context)
@@ -99,6 +103,8 @@ def store_dataset(
     replaced = store.version(name) if is_regular_file(store.path(name)) else ""
     earlier_persons = fitted_persons(store, name)
     shard, withdrawn_rows, used_persons, warnings = None, 0, 0, result.warnings
+    if comparison is not None:
+        warnings += comparison.require_confirmation(people, result.policy.budget)
     if isinstance(dataset, FolderDataset):
         store.add_folder(name, dataset, result.policy)
     else:

@@ -20,7 +20,7 @@ from bflnode.fl.tables.schemas.findings import (
     mapping_line,
     rows_text,
 )
-from bflnode.fl.tables.schemas.mapping import ColumnMapping
+from bflnode.fl.tables.schemas.mapping import ColumnMapping, mapping_beside
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import Translated
 from bflnode.fl.tables.values.spread import STRAY_SPREADS, centre_and_spread, is_zero_isolated
@@ -85,18 +85,23 @@ def check_numbers(table: Table, found: Translated, schema: Schema, mapping: Colu
     is_open = own.numbers is not None and not own.is_date and mapping.reading.missing_in(own.name) is None
     outliers, listed = codes_among(own) if is_open else [], (*column.missing, *column.suspect)
     new = {code: count for code, count in outliers if code not in listed and text_of(code) not in mapped}
-    codes = new | Counter(map(float, suspect_cells(found, mapping).values()))
+    suspected = Counter(map(float, suspect_cells(found, mapping).values()))
+    codes = new | suspected
     if codes:
         counts = {text_of(code): count for code, count in codes.items()}
         text = f"has {counts_text(counts)}, far from all other values. Is that {CODE_QUESTION}"
-        if not (new and may_refuse):
-            text += " It counts as a real value unless the column mapping file has this line:"
-        is_likely = any(is_likely_code(code, count, table.rows) for code, count in new.items())
+        is_likely = bool(suspected) or any(is_likely_code(code, count, table.rows) for code, count in new.items())
         is_serious = is_likely if schema.version > 1 else are_many(sum(new.values()), len(numbers))
+        if not (may_refuse and (new or is_serious)):
+            text += " It counts as a real value unless the column mapping file has this line:"
         is_safe = all(not PLAUSIBLE_CODES[0] < code < PLAUSIBLE_CODES[1] if code else is_zero_safe for code in codes)
         lines = (missing_line(own.name, counts),)
         if operands(own.name):  # `missing` applies only to the file's own columns
             lines = tuple(mapping_line("value", name, "", code) for code in counts)
+        if may_refuse and is_serious and suspected:
+            real = " and ".join(mapping_line("value", name, code, code) for code in counts)
+            file = f"the column mapping file, by default {mapping_beside(table.path).name}"
+            text += f" If so, write {' and '.join(lines)} in {file}. Otherwise write {real}."
         yield Finding(name, text, lines, may_refuse and is_serious, is_safe)
     converted = np.array([*codes, *column.suspect]) * mapping.factor.get(name, 1.0) + mapping.offset.get(name, 0.0)
     numbers = numbers[~np.isin(numbers, converted)]

@@ -95,7 +95,7 @@ _TITLE = f"""\
 # - Numeric levels were read as categorical codes. For a numeric column, write centre and scale instead.
 # - Add units where numbers have one, such as unit = "mg/dl": other sites are then warned if theirs differ.
 # - Extreme values are clipped. Add low and high only for impossible values, which then count as missing.
-# - Numbers under `suspect` count as real values. Rename the key to `missing` if they are missing value codes.
+# - Numbers under `suspect` stop an import. Rename the key to `missing` if they are missing value codes.
 # - The hints `codes`, `rises_with` (what goes with higher values, or with the second level) and `rare` (a value of at
 #   most a fifth of the persons) only detect other codings. You may remove them.
 
@@ -512,7 +512,7 @@ def _number(
 
 def suspect_remark(code: float) -> str:
     """The draft's question about a suspected missing value code."""
-    return f"{text_of(code)} is an outlier, kept as a real value; if it means missing, rename `suspect` to `missing`"
+    return f"{text_of(code)} is an outlier, which stops an import; if it means missing, rename `suspect` to `missing`"
 
 
 def _is_zero_a_code(name: str, numbers: NDArray[np.float64]) -> bool:

@@ -1,4 +1,4 @@
-"""Stream a workbook's XML for two things that calamine does not report: number formats, and extents before loading."""
+"""Stream a workbook's XML for what calamine does not report: number formats, hidden rows, and extents."""
 
 import posixpath
 import re
@@ -27,6 +27,7 @@ class SheetScan:
         filled: number of filled cells.
         records: number of rows with several filled cells.
         formats: row, column and format of the cells that have one of the formats above.
+        hidden_rows: the indices of the rows that a filter or the user has hidden.
     """
 
     height: int = 0
@@ -34,6 +35,7 @@ class SheetScan:
     filled: int = 0
     records: int = 0
     formats: list[tuple[int, int, int]] = field(default_factory=list)
+    hidden_rows: list[range] = field(default_factory=list)
 
 
 class WorkbookScanner:
@@ -79,13 +81,14 @@ class WorkbookScanner:
                     found.formats.append((row - 1, column - 1, self._styles[style]))
             elif tag == "row":
                 row, column, in_row = int(attributes.get("r", row + 1)), 0, 0
+                if attributes.get("hidden") in ("1", "true"):
+                    found.hidden_rows.append(range(row - 1, row))
 
         self._parse(self._sheets.get(sheet, ""), element)
         return found
 
-    def ods_formats(self, sheet: str) -> list[tuple[int, int, int]]:
-        """List the percentages in a sheet of an .ods file, as in `SheetScan.formats`."""
-        formats: list[tuple[int, int, int]] = []
+    def scan_ods(self, sheet: str, found: SheetScan) -> None:
+        """Add the percentages and the hidden rows in a sheet of an .ods file to its scan."""
         is_selected, rows, columns = False, range(0), range(0)
 
         def element(tag: str, attributes: Attributes) -> None:
@@ -95,13 +98,14 @@ class WorkbookScanner:
             elif tag == "table:table-row":
                 rows = range(rows.stop, rows.stop + int(attributes.get("table:number-rows-repeated", 1)))
                 columns = range(0)
+                if is_selected and attributes.get("table:visibility") in ("filter", "collapse"):
+                    found.hidden_rows.append(rows)
             elif is_selected and tag in ("table:table-cell", "table:covered-table-cell"):
                 columns = range(columns.stop, columns.stop + int(attributes.get("table:number-columns-repeated", 1)))
                 if attributes.get("office:value-type") == "percentage":
-                    formats.extend((row, column, PERCENT) for row in rows for column in columns)
+                    found.formats.extend((row, column, PERCENT) for row in rows for column in columns)
 
         self._parse("content.xml", element)
-        return formats
 
     def _read_styles(self) -> dict[str, int]:
         codes, used, section = dict(_BUILT_IN), [], ""

@@ -46,13 +46,16 @@ def parse(path: str, wanted: str | None) -> Iterator[Any]:
         if best is None:
             return
         name, scan, sheet = best
+        if scanner:
+            scanner.scan_ods(name, scan)
         yield {
             "name": name,
             "sizes": sizes,
             "hidden_sizes": hidden_sizes,
             "shape": (scan.height, scan.width),
             "is_sparse": _is_sparse(scan),
-            "formats": scan.formats + (scanner.ods_formats(name) if scanner else []),
+            "formats": scan.formats,
+            "hidden_rows": [(rows.start, rows.stop) for rows in scan.hidden_rows],
             "merged": [] if sheet is None else _merged_ranges(sheet),
             "has_formats": scanner is not None and scanner.has_formats,
             "is_malformed": scanner is not None and scanner.is_malformed and scanner.has_percentages,

@@ -28,7 +28,7 @@ def read_workbook(path: Path, reading: Reading, remarks: Remarks, stored_bytes: 
     `stored_bytes` is the size of the compressed file that `path` was unpacked from, for the expansion limit.
 
     Raises:
-        UnreadableTable: it is not a workbook, needs a password, exceeds a limit or has no such sheet.
+        UnreadableTable: it is not a workbook, needs a password, exceeds a limit, has no such sheet or hides rows.
     """
     try:
         with closing(
@@ -48,6 +48,8 @@ def read_workbook(path: Path, reading: Reading, remarks: Remarks, stored_bytes: 
     except (ParserFailure, zipfile.BadZipFile, NotImplementedError, UnicodeError) as error:
         next_step = "copy the table to a new workbook without a password, or save it as CSV"
         raise UnreadableTable(f"cannot be read as a workbook ({error}): {next_step}") from error
+    if not reading.for_prediction:
+        _refuse_hidden_rows(rows, sheet["hidden_rows"])
     _note_choice(sheet["name"], dict(sheet["sizes"]), remarks)
     _note_hidden(sheet["name"], dict(sheet["sizes"]), dict(sheet["hidden_sizes"]), remarks)
     if not sheet["has_formats"] and any(isinstance(cell, float) and 0 < cell < 1 for row in rows for cell in row):
@@ -92,6 +94,15 @@ def _check_extent(sheet: Mapping[str, Any], reading: Reading) -> None:
             "stray cells outside the table (Ctrl+End goes to the last one), or save it as CSV"
         )
     check_shape(height, width, reading.max_columns)
+
+
+def _refuse_hidden_rows(rows: list[list[Cell]], hidden: list[tuple[int, int]]) -> None:
+    """A filter may stand for consent, or be left over from a search. Only the owner knows which."""
+    if count := sum(len(row) - row.count("") > 1 for start, stop in hidden for row in rows[start:stop]):
+        raise UnreadableTable(
+            f"has {count} hidden or filtered row{'s' * (count > 1)}: show all rows and save it to import them, or "
+            "copy the visible rows to a new workbook"
+        )
 
 
 def _note_choice(name: str, sizes: Mapping[str, int], remarks: Remarks) -> None:

@@ -55,7 +55,7 @@ class NumberColumn:
         has_indicator: whether "is missing" is an input of its own.
         transform: `ASINH` to apply that function between standardising and clipping; empty for none.
         source: an expression (see `derived`) that computes the column if a table has none of this name.
-        suspect: numbers that may be missing value codes. They count as real values, and checks ask about them.
+        suspect: numbers that may be missing value codes. They stop an import until its column mapping decides.
         codes: the lowest and highest value, if the values may be integer codes; see `code_hints`.
         rises_with: the class or anchor that goes with higher values; see `code_hints`.
     """

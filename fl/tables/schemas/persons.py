@@ -22,6 +22,7 @@ from bflnode.fl.tables.values.cells import (
 )
 from bflnode.fl.tables.values.raw import NumericCells
 from bflnode.fl.tables.values.table import Column, Table, name_key
+from bflnode.fl.tables.values.units import quantity_of
 
 from .mapping import NO_UNIT
 
@@ -31,6 +32,18 @@ BLANK = 0
 
 MAX_CATEGORY_VALUES = 10
 """A column that is only called "student" or "subject" is a category if it has no more distinct values than this."""
+
+MAX_GROUPS, MIN_GROUP_ROWS = 30, 10
+"""Up to so many values, with this many rows each, may be groups such as courses or sites rather than persons."""
+
+SEARCHED_ROWS, SEARCHED_COLUMNS = 20_000, 60
+"""The part of a table in which an identifier without a usual name is sought."""
+
+MIN_REPEATS, MAX_PERSON_ROWS = 20, 50
+"""Such an identifier has at least so many repeats, and at most so many rows per value: postcodes have more."""
+
+STABLE_SHARE, MAX_CHANCE = 0.97, 0.7
+"""A person's sex or birth year is equal in this proportion of consecutive rows, and in strangers' at most in that."""
 
 _PERSON = (
     "(?:patient(?:en)?|paciente|paziente|subject|person(?:en)?|participant|proband(?:en)?|teilnehmer|respondent"
@@ -42,6 +55,7 @@ _IDENTIFIER = re.compile(
     rf"|.*{_PERSON}id|id{_PERSON}|{_PERSON}?(?:mrn|ssn|pseudonym)|{_PERSON}(?:name|code)"
 )
 _POSSIBLE_IDENTIFIER = re.compile(rf"{_PERSON}|[pu]?id|uuid|identifier|studyid|(?:full)?name|email(?:address)?")
+_NUMBER_NAME = re.compile(rf".*{_NUMBER}")
 _PERSON_WORD = re.compile(_PERSON)
 _NAME_PART = re.compile(r".*(?:first|last|given|family|maiden|middle|sur|fore|vor|nach)name")
 _GROUPED = re.compile(r"[1-9][0-9]{0,2}([ ,.'])[0-9]{3}(?:\1[0-9]{3})*")
@@ -172,7 +186,8 @@ def find_unit(table: Table, variables: Collection[str] = ()) -> str:
     """The name of the only one of a table's `unit_candidates`; empty if there is none.
 
     Raises:
-        DatasetError: there are several, or the only one has a single value, as anonymisers write it.
+        DatasetError: the unit is doubtful. There are several candidates; or the only one has a single value, as
+            anonymisers write it, or few values; or there is none, and another column behaves like an identifier.
     """
     found = unit_candidates(table.columns, variables)
     remedy = (
@@ -182,9 +197,65 @@ def find_unit(table: Table, variables: Collection[str] = ()) -> str:
     if found[1:]:
         names = printable(", ".join(column.name for column in found))
         raise DatasetError(f"{table.path}: each of the columns {names} may identify the person: {remedy}")
-    if found and table.rows > 1 and len(sorted_distinct(hash_identifiers(found[0]))) == 1:
+    if not found:
+        if evidence := _unnamed_identifier(table, variables):
+            raise DatasetError(f"{table.path}: {evidence}, so it may identify the person: {remedy}")
+        return ""
+    if table.rows > 1 and len(sorted_distinct(hash_identifiers(found[0]))) == 1:
         raise DatasetError(f"{table.path}: {found[0].name!r} gives all rows to one person: {remedy}")
-    return found[0].name if found else ""
+    if doubt := category_doubt(found):
+        raise DatasetError(f"{table.path}: {doubt}: {remedy}")
+    return found[0].name
+
+
+def category_doubt(parts: Sequence[Column]) -> str:
+    """Why a guessed unit may be a category instead, given its column in one or several tables; empty if it is none."""
+    hashes = np.concatenate([hash_identifiers(part) for part in parts])
+    persons = len(sorted_distinct(unit_keys(hashes, len(hashes))))
+    if persons > MAX_GROUPS or len(hashes) < MIN_GROUP_ROWS * persons:
+        return ""
+    return f"{parts[0].name!r} has only {persons} values in {len(hashes)} rows, so it may be a category and no person"
+
+
+def _unnamed_identifier(table: Table, variables: Collection[str]) -> str:
+    """The evidence for a column of many repeating values that determines other columns; empty if there is none.
+
+    It must determine two columns, or one if its name ends like an identifier's. Columns with nearly as many values do
+    not count, since a code determines its label, and neither do its own ranges, such as age groups. Copied rows are
+    ignored, since in those every column determines all others.
+    """
+    taken, columns = set(map(name_key, variables)), table.columns[:SEARCHED_COLUMNS]
+    if not columns or table.rows <= MAX_GROUPS + MIN_REPEATS:
+        return ""
+    codes = np.stack([_value_indices(column) for column in columns], axis=1)
+    sizes = codes.max(axis=0) + 1
+    chance = np.array([np.square(np.unique(one, return_counts=True)[1] / len(one)).sum() for one in codes.T])
+    for place, column in enumerate(columns):
+        is_measure = column.is_date or (column.numbers is not None and (column.numbers[:SEARCHED_ROWS] % 1 > 0).any())
+        has_few_values = sizes[place] <= max(MAX_GROUPS, len(codes) / MAX_PERSON_ROWS)
+        if is_measure or has_few_values or quantity_of(column.name) or name_key(column.name) in taken:
+            continue
+        rows = codes[np.argsort(codes[:, place], kind="stable")]
+        is_equal = rows[1:] == rows[:-1]
+        repeats = is_equal[is_equal[:, place] & (rows[1:, place] >= 0) & ~is_equal.all(axis=1)]
+        if len(repeats) < MIN_REPEATS:
+            continue
+        is_attribute = (sizes < STABLE_SHARE * sizes[place]) & ((~is_equal).sum(axis=0) > sizes)
+        is_stable = (repeats.mean(axis=0) >= STABLE_SHARE) & (chance <= MAX_CHANCE) & is_attribute
+        if is_stable.sum() >= (1 if _NUMBER_NAME.fullmatch(_letters(column.name)) else 2):
+            stable = printable(", ".join(columns[other].name for other in np.flatnonzero(is_stable)))
+            return f"{column.name!r} repeats, and its rows agree in {stable}"
+    return ""
+
+
+def _value_indices(column: Column) -> NDArray[np.intp]:
+    """For each searched row, the index of its value among the column's distinct values; -1 if it is missing."""
+    if column.numbers is not None:
+        numbers = column.numbers[:SEARCHED_ROWS]
+        return np.where(np.isnan(numbers), -1, np.unique(numbers, return_inverse=True)[1])
+    assert column.texts is not None, "a column has numbers or texts"
+    indices: dict[str | None, int] = {None: -1}
+    return np.array([indices.setdefault(text, len(indices) - 1) for text in column.texts[:SEARCHED_ROWS]], np.intp)
 
 
 def found_unit_note(table: Table) -> str:

@@ -52,6 +52,13 @@ def column_entry_names(text: bytes) -> list[str]:
     return [name for name in entry_names(text) if "." in name]
 
 
+def filtered_columns(text: bytes) -> tuple[str, ...]:
+    """The columns that have a `leave_out` entry; none in a damaged mapping, which a foreign .npz file may have."""
+    with suppress(ValueError):
+        return tuple(path[1] for path, _ in _entries(text) if path[0] == LEAVE_OUT and path[1:])
+    return ()
+
+
 def erased_entry_names(text: bytes) -> list[str]:
     """The `leave_out` entries without values."""
     return [_name(path) for path, value in _entries(text) if _is_erased(path, value)]

@@ -1,16 +1,17 @@
-"""Compares the known persons' values in two exports of a table. The results stay at the site."""
+"""Compares a later export of a table or of images with the one that it replaces. The results stay at the site."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, Shard, printable
+from bflnode.fl.data.duplicate_rows import Keys, row_keys
+from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, Shard, input_digests, printable
 from bflnode.fl.data.splitting import held_out
-from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn, comparable, text_of
+from bflnode.fl.tables.schemas.columns import CategoryColumn, comparable, text_of
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
 
@@ -19,28 +20,18 @@ from .roles import dictionary_of
 ROUNDING = 1e-9
 """A smaller relative difference comes from a file format or a conversion factor, and is no change."""
 
-REVERSED_SHARE, MIN_REVERSED_PERSONS = 0.9, 20
-"""Real corrections and follow-ups hardly ever change more than this fraction of so many persons."""
+MANY_SHARE, MIN_MANY = 0.1, 10
+"""Corrections affect at most this proportion of the records, or fewer than this number."""
 
+LABEL = "label"
+"""The only compared column of images, texts and arrays."""
 
-@dataclass(frozen=True, slots=True)
-class Reversal:
-    """A column whose codes seem to have another meaning in a later export.
-
-    Attributes:
-        column: its name in the schema.
-        persons: the known persons whose value has changed.
-        example: the most frequent change, as the earlier value and the later one.
-    """
-
-    column: str
-    persons: int
-    example: tuple[str, str]
+_Values = NDArray[np.float64]
 
 
 @dataclass(frozen=True, slots=True)
 class ExportChanges:
-    """A later export of a table against the one that it replaces.
+    """A later export against the one that it replaces. Without identifiers, each distinct record counts as a person.
 
     Attributes:
         known: the persons in both.
@@ -48,7 +39,12 @@ class ExportChanges:
         gone: the persons only in the earlier one.
         changed: by column, the known persons with another value in any row; largest first, and without zeros.
         uncompared: the later export's columns that the earlier one lacks, or has as another type.
-        obstacle: why no rows could be compared; empty if they were.
+        obstacle: why a table's rows could not be paired by person; empty if they were.
+        rewritten: the columns in which more values have changed than corrections explain, each with its most frequent
+            change as the earlier value and the later one.
+        rows: the number of the earlier export's records.
+        lost_rows: those among them that have no counterpart in the later export.
+        renamed_rows: the rows of gone persons that the later export has under a new identifier.
     """
 
     known: int = 0
@@ -57,10 +53,14 @@ class ExportChanges:
     changed: Mapping[str, int] = field(default_factory=dict)
     uncompared: tuple[str, ...] = ()
     obstacle: str = ""
+    rewritten: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    rows: int = 0
+    lost_rows: int = 0
+    renamed_rows: int = 0
 
     @property
     def text(self) -> str:
-        """One line for the site's operator."""
+        """One line about a table, for the site's operator."""
         if self.obstacle:
             return f"rows could not be compared with the earlier export: {self.obstacle}"
         counts = ", ".join(f"{name} in {count:,}" for name, count in self.changed.items())
@@ -76,62 +76,90 @@ class ExportChanges:
         return {**(dict.fromkeys(counts) if self.obstacle else counts), "text": self.text}
 
 
+def exceeds_corrections(affected: int, records: int) -> bool:
+    """Whether a change affects more of the records than ordinary corrections do."""
+    return affected >= MIN_MANY and affected > MANY_SHARE * records
+
+
 def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
-    """Compare two datasets whose `units` are hashed alike; None unless both are tables.
+    """Compare two datasets whose `units` are hashed alike; None if they have different kinds of records.
 
-    A person's rows are paired in their order. Rows that only one export has are no change.
+    Rows are paired by person, and otherwise by content. A person's equal rows are paired first, and the others in their
+    order, so an added row changes nothing, wherever it stands.
     """
-    if not (before.schema and now.schema):
+    if bool(before.schema) != bool(now.schema):
         return None
-    if obstacle := _obstacle(before, now):
+    obstacle = _obstacle(before, now) if now.schema else ""
+    if now.schema and (before.train.exact is None or now.train.exact is None):
         return ExportChanges(obstacle=obstacle)
-    pair = _PairedExports(before, now)
-    changed = {}
-    for name, old, new in pair.columns():
-        is_same = np.isclose(old, new, rtol=ROUNDING, atol=0, equal_nan=True)
-        if count := len(np.unique(pair.owners[~is_same])):
-            changed[name] = count
-    ordered = dict(sorted(changed.items(), key=lambda item: -item[1]))
-    counts = pair.known, len(pair.new.persons) - pair.known, len(pair.old.persons) - pair.known
-    return ExportChanges(*counts, ordered, pair.uncompared)
-
-
-def reversals(before: Shard, now: Shard) -> Iterator[Reversal]:
-    """The columns in which nearly all known persons have another category, or two values have changed places.
-
-    Each person counts once, with the first row that has a value in both exports. The datasets are as in
-    `export_changes`, and have no reversals if they cannot be compared.
-    """
-    if not (before.schema and now.schema) or _obstacle(before, now):
-        return
-    pair = _PairedExports(before, now)
-    for name, old, new in pair.columns():
-        column = pair.new.columns[name]
-        levels = column.levels if isinstance(column, CategoryColumn) else ()
-        rows = np.flatnonzero((old >= 0 if levels else ~np.isnan(old)) & ~np.isnan(new))
-        rows = rows[np.unique(pair.owners[rows], return_index=True)[1]]
-        if (found := _reversal(old[rows], new[rows], is_categorical=bool(levels))) is not None:
-            persons, *example = found
-            earlier, later = (levels[int(value)] if levels else text_of(value) for value in example)
-            yield Reversal(name, persons, (earlier, later))
-
-
-def _reversal(
-    old: NDArray[np.float64], new: NDArray[np.float64], *, is_categorical: bool
-) -> tuple[int, float, float] | None:
-    """The number of changed persons and the most frequent change, if one column's values seem to be reversed."""
-    is_changed = old != new
-    if (changed := int(is_changed.sum())) <= REVERSED_SHARE * MIN_REVERSED_PERSONS:
+    old, new = _Export(before), _Export(now)
+    names = [name for name in new.levels if name in old.levels and bool(old.levels[name]) == bool(new.levels[name])]
+    old_values, new_values = old.values(names, new.levels), new.values(names, new.levels)
+    old_keys, new_keys = (row_keys(_rounded(values)) for values in (old_values, new_values))
+    if not now.schema:
+        persons = _record_identities(before, now)
+    else:
+        persons = (old_keys, new_keys) if obstacle else (old.units(), new.units())
+    if persons is None:
         return None
-    sizes = Counter(old.tolist())
-    moves = Counter(zip(old[is_changed].tolist(), new[is_changed].tolist(), strict=True))
-    if is_categorical and len(old) >= MIN_REVERSED_PERSONS and changed > REVERSED_SHARE * len(old):
-        return changed, *moves.most_common(1)[0][0]
-    for (first, second), count in moves.most_common():
-        is_swap = count > REVERSED_SHARE * sizes[first] and moves[second, first] > REVERSED_SHARE * sizes[second]
-        if is_swap and sizes[first] + sizes[second] >= MIN_REVERSED_PERSONS:
-            return changed, first, second
-    return None
+    old_persons, new_persons = persons
+    old_rows, new_rows = _paired_rows(old_persons, old_keys, new_persons, new_keys)
+    owners = old_persons[old_rows]
+    changed, rewritten = {}, {}
+    for place, name in enumerate(names):
+        earlier, later = old_values[old_rows, place], new_values[new_rows, place]
+        is_changed = ~np.isclose(earlier, later, rtol=ROUNDING, atol=0, equal_nan=True)
+        if is_changed.any():
+            changed[name] = len(np.unique(owners[is_changed]))
+        if _is_rewritten(earlier, is_changed, owners):
+            stated = old.values([name], old.levels)[old_rows, 0]
+            rewritten[name] = _usual_change(stated[is_changed], later[is_changed], old.levels[name], new.levels[name])
+    known = len(np.unique(owners))
+    gone_keys, added_keys = old_keys[~np.isin(old_persons, owners)], new_keys[~np.isin(new_persons, owners)]
+    return ExportChanges(
+        known=known,
+        new=len(np.unique(new_persons)) - known,
+        gone=len(np.unique(old_persons)) - known,
+        changed=dict(sorted(changed.items(), key=lambda item: -item[1])),
+        uncompared=tuple(name for name in new.levels if name not in names),
+        obstacle=obstacle,
+        rewritten=rewritten,
+        rows=len(old_persons),
+        lost_rows=len(old_persons) - len(old_rows),
+        renamed_rows=int(np.isin(gone_keys, added_keys).sum()) if now.schema else 0,
+    )
+
+
+def _is_rewritten(earlier: _Values, is_changed: NDArray[np.bool_], owners: Keys) -> bool:
+    """Whether many persons lose their value, among all or among those with one value, such as a rare outcome.
+
+    Filling in a missing value loses nothing.
+    """
+    is_known = ~np.isnan(earlier)
+    is_lost = is_changed & is_known
+    if len(np.unique(owners[is_lost])) < MIN_MANY:
+        return False
+    if exceeds_corrections(int(is_lost.sum()), int(is_known.sum())):
+        return True
+    values, counts = np.unique(earlier[is_lost], return_counts=True)
+    return any(
+        exceeds_corrections(len(np.unique(owners[is_lost & (earlier == value)])), int((earlier == value).sum()))
+        for value in values[counts >= MIN_MANY]
+    )
+
+
+def _usual_change(
+    earlier: _Values, later: _Values, old_levels: tuple[str, ...], new_levels: tuple[str, ...]
+) -> tuple[str, str]:
+    """The most frequent change of a known value, as two texts; a missing value is the empty text."""
+    is_known = ~np.isnan(earlier)
+    pairs = zip(earlier[is_known].tolist(), np.nan_to_num(later[is_known], nan=np.inf).tolist(), strict=True)
+    first, second = Counter(pairs).most_common(1)[0][0]
+
+    def text(value: float, levels: tuple[str, ...]) -> str:
+        return levels[int(value)] if levels else text_of(value)
+
+    return text(first, old_levels), "" if np.isinf(second) else text(second, new_levels)
 
 
 def _obstacle(before: Shard, now: Shard) -> str:
@@ -144,61 +172,72 @@ def _obstacle(before: Shard, now: Shard) -> str:
     return "it was stored without exact values" if before.train.exact is None or now.train.exact is None else ""
 
 
-def _as_levels_of(places: NDArray[np.float64], own: CategoryColumn, other: CategoryColumn) -> NDArray[np.float64]:
-    """Level indices in terms of another column's levels; -1 for a level that it lacks."""
-    index = {comparable(level): place for place, level in enumerate(other.levels)}
-    translation = np.array([*(index.get(comparable(level), -1) for level in own.levels), np.nan])
-    return translation[np.nan_to_num(places, nan=-1).astype(np.intp)]
+def _record_identities(before: Shard, now: Shard) -> tuple[Keys, Keys] | None:
+    """Hashes of the original images or texts, or else of the inputs; None if equal records would hash differently."""
+    have_digests = before.train.digests is not None and now.train.digests is not None
+    have_like_inputs = (before.input_shape, before.preprocessing) == (now.input_shape, now.preprocessing)
+    if not (have_digests or (have_like_inputs and all(now.input_shape))):
+        return None
+
+    def hashes(shard: Shard) -> Keys:
+        parts = shard.train, held_out(shard)
+        return np.concatenate([part.record_digests() if have_digests else input_digests(part.inputs) for part in parts])
+
+    return hashes(before), hashes(now)
 
 
-class _PairedExports:
-    """The rows that two exports have of the same persons.
+def _rounded(values: _Values) -> _Values:
+    """Values without the last digits, which vary with the file format."""
+    fractions, exponents = np.frexp(values)
+    return np.ldexp(np.round(fractions / ROUNDING) * ROUNDING, exponents)
 
-    Attributes:
-        known: the number of those persons.
-        owners: each pair of rows' person, as a number below `known`, in ascending order.
-        uncompared: as in `ExportChanges`.
-    """
 
-    def __init__(self, before: Shard, now: Shard) -> None:
-        self.old, self.new = old, new = _Export(before), _Export(now)
-        _, old_places, new_places = np.intersect1d(old.persons, new.persons, assume_unique=True, return_indices=True)
-        sizes = np.minimum(old.sizes[old_places], new.sizes[new_places])
-        self.known, self.owners = len(sizes), np.repeat(np.arange(len(sizes)), sizes)
-        offsets = np.arange(len(self.owners)) - (sizes.cumsum() - sizes)[self.owners]
-        self._old_rows = old.rows(old_places[self.owners], offsets)
-        self._new_rows = new.rows(new_places[self.owners], offsets)
-        self.uncompared = tuple(
-            name for name, column in new.columns.items() if type(old.columns.get(name)) is not type(column)
-        )
+def _paired_rows(
+    old_persons: Keys, old_keys: Keys, new_persons: Keys, new_keys: Keys
+) -> tuple[NDArray[np.intp], NDArray[np.intp]]:
+    """The indices of corresponding rows in two exports, given each row's person and the hash of its values."""
+    old_equal, new_equal = _matches(old_persons + 2 * old_keys, new_persons + 2 * new_keys)
+    old_rest = np.delete(np.arange(len(old_keys)), old_equal)
+    new_rest = np.delete(np.arange(len(new_keys)), new_equal)
+    old_places, new_places = _matches(old_persons[old_rest], new_persons[new_rest])
+    return np.concatenate([old_equal, old_rest[old_places]]), np.concatenate([new_equal, new_rest[new_places]])
 
-    def columns(self) -> Iterator[tuple[str, NDArray[np.float64], NDArray[np.float64]]]:
-        """Each comparable column's name, earlier values and later values. Level indices are the later export's."""
-        for name, column in self.new.columns.items():
-            if name not in self.uncompared:
-                earlier, values = self.old.columns[name], self.old.values(name)[self._old_rows]
-                if isinstance(earlier, CategoryColumn) and isinstance(column, CategoryColumn):
-                    values = _as_levels_of(values, earlier, column)
-                yield name, values, self.new.values(name)[self._new_rows]
+
+def _matches(old: Keys, new: Keys) -> tuple[NDArray[np.intp], NDArray[np.intp]]:
+    """The indices of equal keys. The nth occurrence of a key in `old` goes with its nth occurrence in `new`."""
+    old_order, new_order = np.argsort(old, kind="stable"), np.argsort(new, kind="stable")
+    old, new = old[old_order], new[new_order]
+    places = np.searchsorted(new, old) + np.arange(len(old)) - np.searchsorted(old, old)
+    has_match = places < np.searchsorted(new, old, side="right")
+    return old_order[has_match], new_order[places[has_match]]
 
 
 class _Export:
-    """A dataset's rows by person. `persons` are its distinct identifiers, and `sizes` their numbers of rows."""
+    """A dataset's columns. `levels` has each column's levels by its name, and none for a numeric column."""
 
     def __init__(self, shard: Shard) -> None:
-        schema, parts = Schema.from_bytes(shard.schema), (shard.train, held_out(shard))
-        self.columns: dict[str, SchemaColumn] = {column.name: column for column in dictionary_of(schema).columns}
+        self._parts = parts = (shard.train, held_out(shard))
+        if not shard.schema:
+            self.levels, self._places = {LABEL: shard.train.class_names}, {LABEL: 0}
+            self._tables = [part.labels[:, None].astype(np.float64) for part in parts]
+            return
+        schema = Schema.from_bytes(shard.schema)
+        columns = dictionary_of(schema).columns
+        self.levels = {one.name: one.levels if isinstance(one, CategoryColumn) else () for one in columns}
         self._places = {column.name: place for place, column in enumerate(schema.columns)}
         self._places |= {schema.target: EXACT_TARGET} | ({schema.time.name: EXACT_TIME} if schema.time else {})
         self._tables = [part.exact for part in parts if part.exact is not None]
-        units = np.concatenate([part.units for part in parts if part.units is not None])
-        self._order = np.argsort(units, kind="stable")
-        self.persons, self._starts, self.sizes = np.unique(units[self._order], return_index=True, return_counts=True)
 
-    def rows(self, persons: NDArray[np.intp], offsets: NDArray[np.intp]) -> NDArray[np.intp]:
-        """For each index into `persons`, the person's row with that number."""
-        return self._order.take(self._starts[persons] + offsets)
+    def units(self) -> Keys:
+        """Each row's person."""
+        return np.concatenate([part.units for part in self._parts if part.units is not None])
 
-    def values(self, name: str) -> NDArray[np.float64]:
-        """A column's numbers or level indices."""
-        return np.concatenate([table[:, self._places[name]] for table in self._tables])
+    def values(self, names: list[str], levels: Mapping[str, tuple[str, ...]]) -> _Values:
+        """(rows, names): numbers, or indices into the given levels with -1 for a level that they lack."""
+        values = np.concatenate([table[:, [self._places[name] for name in names]] for table in self._tables])
+        for place, name in enumerate(names):
+            if self.levels[name] != levels[name]:
+                index = {comparable(level): number for number, level in enumerate(levels[name])}
+                translation = np.array([*(index.get(comparable(level), -1) for level in self.levels[name]), np.nan])
+                values[:, place] = translation[np.nan_to_num(values[:, place], nan=-1).astype(np.intp)]
+        return values

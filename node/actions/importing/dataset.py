@@ -25,6 +25,7 @@ from bflnode.node.ingest.offers import NoDictionaryError, with_offered_columns
 from bflnode.node.ingest.replacement import Replacement
 from bflnode.node.ingest.source import DataSource, own_folder
 from bflnode.node.owner.audit_report import policy_json
+from bflnode.node.owner.import_changes import ImportComparison
 from bflnode.node.owner.importing import source_people, store_dataset, with_inherited_unit
 from bflnode.node.owner.inheritance import RelatedDatasets
 from bflnode.node.privacy.datasets.image_sources import remember_source
@@ -54,6 +55,7 @@ class NewDataset:
         keeps_dictionary: whether a replaced table's dictionary overrides the source's schema, which is only a default.
         new_persons: whether to leave out the persons of other budgets. A new name then gets a budget of its own.
         confirms_loss: whether the owner confirms that the exports which a restored home lacks are gone.
+        confirmed: the names of the changes that the owner confirms; see `import_changes`.
     """
 
     name: str
@@ -67,6 +69,7 @@ class NewDataset:
     keeps_dictionary: bool = False
     new_persons: bool = False
     confirms_loss: bool = False
+    confirmed: Collection[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +106,8 @@ def import_dataset(
 
     Raises:
         ArgumentError: the description contradicts itself.
-        HomeError: the data cannot be read or does not fit the task, or a policy forbids the import.
+        HomeError: the data cannot be read or does not fit the task, a policy forbids the import, or it makes
+            changes that are not confirmed.
     """
     _check_arguments(new)
     path = dataset_file(home.require(), new.name)
@@ -186,12 +190,10 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
         dataset = folder
     elif new.stored is not None:
         dataset, lacking = stored_table(store, new.stored, source)
-        replacement.refuse_reversal(dataset, store.comparable)
         warnings += lacking
     else:
         with replacement.explaining():
             dataset = read_dataset(home, source, task, new.encoder, replaced, progress)
-            replacement.refuse_reversal(dataset, store.comparable)
         warnings += replacement.warnings(dataset)
         if not (new.task or new.encoder or is_chosen):
             warnings += replacement.changed_inputs(dataset)
@@ -200,6 +202,7 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
     warnings += [] if earlier else _ended_registration(name, replaced, dataset)
     if context.limit and policy.privacy == "default" and _needs_protection(dataset, replaced, is_private):
         policy = policy.model_copy(update={"privacy": "required"})
+    comparison = ImportComparison(store, name, replacement, new.confirmed)
     stored = store_dataset(
         store,
         context,
@@ -211,6 +214,7 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
         ask=ask,
         new_persons=new.new_persons,
         confirms_loss=new.confirms_loss,
+        comparison=comparison,
     )
     remember_source(store, name, source)
     for other, fields in stored.inherited.items():
@@ -222,7 +226,7 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
         withdrawn_rows=stored.withdrawn_rows,
         inherited=inherited,
         warnings=(*warnings, *stored.warnings),
-        changes=None if new.stored or earlier else replacement.changes(stored.shard, store.comparable),
+        changes=None if new.stored or earlier else comparison.table_changes(stored.shard),
         used_persons=stored.used_persons,
     )
 

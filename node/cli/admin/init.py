@@ -11,7 +11,7 @@ from bflnode.node.cli.console.options import OwnPath, examples, home_option, jso
 from bflnode.node.cli.console.output import emit, facts, reading_bar
 from bflnode.node.cli.datasets.approval import approval_option
 from bflnode.node.cli.datasets.data_policy import print_warnings
-from bflnode.node.cli.datasets.data_source import source_options
+from bflnode.node.cli.datasets.data_source import confirm_option, confirmation_advice, source_options
 from bflnode.node.cli.datasets.data_tables import offer_options
 from bflnode.node.support.formatting import short
 
@@ -79,6 +79,7 @@ FILE = OwnPath()
 )
 @source_options
 @offer_options
+@confirm_option
 @approval_option
 @click.option("--test-set", type=FILE, help="Common test set as an .npz file, for `model eval --on global`.")
 @click.option(
@@ -141,6 +142,8 @@ def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **g
         _introduce(home, own, as_json, given)
         return
     del given["network"]
+    if given.pop("confirmed"):
+        raise click.UsageError("--confirm applies only to a founder who repeats `init --network`: leave it out.")
     has_peer_source = given["peers"] or given["bootstrap"] or given["mdns"]
     setup = setup_beside(given["genesis"])
     wanted = NewHome(root=home.root, setup=replace(setup, peers=()) if has_peer_source else setup, **own, **given)
@@ -167,7 +170,7 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
         )
     del given["genesis"]
     source = DataSource(shard=given.pop("shard"), **data)
-    with reading_bar() as progress:
+    with confirmation_advice(), reading_bar() as progress:
         done = introduce(NewFounder(root=home.root, source=source, **with_environment_ports(given)), now_ms(), progress)
     print_warnings(list(done.warnings))
     network, member = done.agreement.network, done.member

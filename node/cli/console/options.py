@@ -51,6 +51,9 @@ RPC_URL = "bflnode.rpc"
 TOKEN_FILE = "bflnode.rpc-token-file"
 """Where click's context keeps `--rpc` and `--rpc-token-file`."""
 
+TYPED_WORDS = "bflnode.typed-words"
+"""Where click's context keeps the command line after `bflnode`."""
+
 TESTNET = "bflnode.testnet"
 """Where click's context keeps a testnet's folder that was given as `--home`."""
 
@@ -412,6 +415,11 @@ class Root(click.Group):
                 sys.exit(_outcome(lambda: run(*arguments, standalone_mode=False, **options), advice))
             finally:
                 _discard_unread_output()
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Keep the words as typed, for advice that repeats the command."""
+        ctx.meta[TYPED_WORDS] = tuple(args)
+        return super().parse_args(ctx, args)
 
 
 def _discard_unread_output() -> None:

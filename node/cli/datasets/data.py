@@ -30,7 +30,7 @@ from .data_policy import (
     recipe_hint,
     unprotected_hint,
 )
-from .data_source import class_list, parse_source, source_options, split_facts
+from .data_source import class_list, confirm_option, confirmation_advice, parse_source, source_options, split_facts
 from .data_tables import STORED, offer_options, pop_offer, table_json
 from .questions import ask_same_people, has_terminal
 
@@ -216,6 +216,7 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
     "and in earlier imports then count as used. This cannot be undone.",
 )
 @click.option("--force", is_flag=True, help="Replace an existing dataset of the same name.")
+@confirm_option
 @local_options
 @command_errors()
 def data_add(
@@ -232,7 +233,8 @@ def data_add(
     itself. dataset:NAME registers a table from a stored dataset, and keeps its train/test split.
 
     With --force, the replaced dataset's column mapping applies, unless you give --answers or the table has a mapping
-    file beside it.
+    file beside it. An import stops if it would lose a filter, a withdrawal, a class or many records, or change many
+    known values, until you confirm each change.
 
     The dataset inherits the privacy unit and the restrictions of every dataset that holds some of the same people.
     """
@@ -243,6 +245,7 @@ def data_add(
 
     encoder, (columns, exclude) = table.pop("encoder", ""), pop_offer(table)
     new_persons, confirms_loss = table.pop("new_persons", False), table.pop("confirm_lost", False)
+    confirmed = table.pop("confirmed", ())
     shape = _input_shape(table.pop("input_shape", None))
     check_choices(name, task, encoder, has_classes=classes is not None)
     given = {option: table.pop(option) for option in POLICY_OPTIONS if option in table}
@@ -263,9 +266,10 @@ def data_add(
         keeps_dictionary=not table.get("schema"),
         new_persons=new_persons,
         confirms_loss=confirms_loss,
+        confirmed=confirmed,
     )
     ask = ask_same_people if has_terminal() and not as_json else None
-    with reading_bar() as progress:
+    with confirmation_advice(), reading_bar() as progress:
         done = import_dataset(home, new, progress=progress, ask=ask)
     print_warnings(list(done.warnings))
     answer = {
@@ -356,7 +360,8 @@ def _shared_text(inherited: list[str]) -> str:
 def data_remove(name: str, home: "Home", as_json: bool) -> None:
     """Remove a dataset.
 
-    Tasks that are bound to the dataset stop training. Its policy and spent privacy budget are kept.
+    Tasks that are bound to the dataset stop training. Its policy, its spent privacy budget and the names of its row
+    filters are kept.
     """
     from bflnode.node.actions.datasets import dataset_file
     from bflnode.node.privacy.datasets.fitted_models import kept_model_warnings

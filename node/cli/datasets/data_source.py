@@ -1,12 +1,15 @@
 """The options that say how to read a dataset, for `init` and `data add`."""
 
+import shlex
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.cli.console.options import Function, OwnPath
+from bflnode.node.cli.console.options import TYPED_WORDS, CommandError, Function, OwnPath
 
 from .tables import known_table, table_options
 from .unlisted_values import MappingQuestions, unlisted_option
@@ -18,6 +21,29 @@ SOURCE_OPTIONS = ("schema", "target", "answers", "unit", "text", "labels", "imag
 
 MAX_LISTED_CLASSES = 20
 """Class names that a command prints; a task may have 1,000, and --json has them all."""
+
+
+confirm_option = click.option(
+    "--confirm",
+    "confirmed",
+    multiple=True,
+    metavar="CHANGE",
+    help="Accept a change that has stopped this command, by the name in its message, such as values:age. Repeatable.",
+)
+
+
+@contextmanager
+def confirmation_advice() -> Iterator[None]:
+    """Complete a refusal of unconfirmed changes with the command that confirms them."""
+    from bflnode.node.owner.import_changes import UnconfirmedChangesError
+
+    try:
+        yield
+    except UnconfirmedChangesError as error:
+        words = click.get_current_context().meta[TYPED_WORDS]
+        end = words.index("--") if "--" in words else len(words)
+        command = shlex.join(["bflnode", *words[:end], *error.options, *words[end:]])
+        raise CommandError(f"{error.description}. If that is intended, run `{command}`") from error
 
 
 def source_options(function: Function) -> Function:

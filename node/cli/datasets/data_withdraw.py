@@ -16,6 +16,7 @@ from bflnode.node.owner.descriptions import people_text, withdrawal_consequences
 from bflnode.node.support.formatting import moment
 
 from .data import open_store
+from .data_source import confirm_option, confirmation_advice
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home
@@ -64,11 +65,12 @@ MAX_SHOWN = 5
     is_flag=True,
     help="In a restored or rebuilt home: apply the list, and confirm it, the approval mode, sandbox and policies.",
 )
+@confirm_option
 @click.option("--dry-run", is_flag=True, help="Show the consequences, and change nothing.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @local_options
 def data_withdraw(
-    identifiers: tuple[str, ...], sources: tuple[str, ...], unit: str, home: "Home", as_json: bool, **flags: bool
+    identifiers: tuple[str, ...], sources: tuple[str, ...], unit: str, home: "Home", as_json: bool, **flags: Any
 ) -> None:
     """Remove people from all datasets, and keep them out of later imports.
 
@@ -78,7 +80,12 @@ def data_withdraw(
     --home, it reaches all nodes in that folder.
     """
     from bflnode.fl.data.samples import DatasetError
+    from bflnode.node.owner.import_changes import WITHDRAWALS
 
+    confirmed = set(flags.pop("confirmed"))
+    if confirmed and (confirmed != {WITHDRAWALS} or not flags["confirm_list"]):
+        raise click.UsageError(f"this command takes only --confirm {WITHDRAWALS}, and only with --confirm-list.")
+    flags["accepts_loss"] = bool(confirmed)
     is_about_list = flags["resume"] or flags["confirm_list"]
     if flags["undo"] and (is_about_list or flags["allow_unknown"]):
         raise click.UsageError("--undo cannot be combined with --resume, --confirm-list or --allow-unknown.")
@@ -189,6 +196,8 @@ def _carry_out(plans: "Sequence[tuple[DatasetStore, WithdrawalPlan]]", flags: di
         (store, one) for store, one in plans if one.after != one.before or one.removals or one.cleared_files or confirms
     ]
     if work and not flags["dry_run"]:
+        if confirms and not flags["accepts_loss"]:
+            _refuse_lost_withdrawals([store for store, _ in work])
         _confirm("Are these settings right? Is the list complete?" if confirms else "Delete these rows?", flags)
         for done, (store, plan) in enumerate(work):
             try:
@@ -199,6 +208,20 @@ def _carry_out(plans: "Sequence[tuple[DatasetStore, WithdrawalPlan]]", flags: di
                     click.echo(f"The withdrawal is unfinished at {left}: repeat the command.", err=True)
                 raise
     return bool(work)
+
+
+def _refuse_lost_withdrawals(stores: "Sequence[DatasetStore]") -> None:
+    """The ledger has no identifiers, so only the owner knows whether those people are on the list again."""
+    from bflnode.node.owner.import_changes import WITHDRAWALS, UnconfirmedChangesError
+    from bflnode.node.privacy.datasets.withdrawal_checks import list_loss, unlisted_withdrawals
+
+    if any(list_loss(store) and unlisted_withdrawals(store) for store in stores):
+        text = (
+            "it lacks withdrawals that the privacy ledger records, so the next import brings those people back (first "
+            "restore the list from a backup, or give them all to `data withdraw --allow-unknown` again)"
+        )
+        with confirmation_advice():
+            raise UnconfirmedChangesError({WITHDRAWALS: text}, "the withdrawal list is not confirmed")
 
 
 def _undo(home: "Home", given: Sequence[str], unit: str, as_json: bool, flags: dict[str, bool]) -> None:

@@ -16,6 +16,7 @@ from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.folder_dataset import FolderDataset
 from bflnode.fl.data.samples import DatasetError, Shard, numbered_classes
+from bflnode.fl.linkage.people import People
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.export_changes import ExportChanges
@@ -35,6 +36,7 @@ from bflnode.node.ingest.source import (
     read_shard,
     read_site_data,
 )
+from bflnode.node.owner.import_changes import ImportComparison
 from bflnode.node.owner.importing import store_dataset
 from bflnode.node.owner.setup import founding_context, member_rows, set_approval
 from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on, is_wildcard
@@ -72,6 +74,7 @@ class NewFounder:
         mdns: whether to look for nodes on the local network.
         approval: "manual" or "automatic", for tasks that are published later.
         agreement: the content of `network`, if the caller has read it and shown its warnings.
+        confirmed: the names of the changes to an earlier call's data that the founder confirms.
     """
 
     root: Path
@@ -86,6 +89,7 @@ class NewFounder:
     mdns: bool = False
     approval: str | None = None
     agreement: Agreement | None = None
+    confirmed: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,10 +141,9 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     with replacement.explaining():
         source = wanted.source if folder else replacement.source
         shard, names = founders_data(network, learnt, source, progress, agreement.task.schema)
-        if shard is not None:
-            replacement.refuse_reversal(shard, store.comparable)
     is_new_data = shard is not None
-    inherited = () if shard is None else replacement.warnings(shard)
+    inherited = [] if shard is None else replacement.warnings(shard)
+    comparison = ImportComparison(store, FIRST, replacement, wanted.confirmed)
     if wanted.source.class_names is None and learnt.model is not None:
         _check_classes(wanted.network, learnt, shard)
     if shard is None and folder is None and learnt.model is None and FIRST in store.folders():
@@ -151,6 +154,8 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
         shard = read_shard(earlier)
         fitting_task(shard, [learnt], str(earlier))
         names = own_names(shard, shard)
+    if is_new_data or folder is not None:
+        inherited += comparison.require_confirmation(People(None if shard is None else store.comparable(shard)))
 
     _begin_again(Home(wanted.root))
     home = make_home(wanted.root, account_seed=None if key is None else key.seed)
@@ -184,7 +189,7 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     except OSError as error:
         raise HomeError(f"cannot initialise the home {wanted.root}: {error.strerror}: {error.filename}") from error
     warnings = (*inherited, *warnings, *undialable_address_warnings(address))
-    changes = replacement.changes(shard, store.comparable) if is_new_data else None
+    changes = comparison.table_changes(shard) if is_new_data else None
     return Introduced(home, file, member, agreement, shard, names, warnings, changes)
 
 

@@ -38,7 +38,8 @@ from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.loading import SiteTable, TableOptions, read_site
 from bflnode.fl.tables.readers.formats import is_documentation, is_table, table_name
 from bflnode.fl.tables.schemas.columns import text_of
-from bflnode.fl.tables.schemas.findings import Finding, UnitFinding
+from bflnode.fl.tables.schemas.findings import CodeFinding, Finding, UnitFinding
+from bflnode.fl.tables.schemas.mapping import mapping_beside
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import PLACES, schema_beside, schema_file_beside
 from bflnode.fl.tables.sites import common_schema, other_values, parted, with_pooled_scales
@@ -110,7 +111,6 @@ class Site:
         kind: of data.
         path: where they are.
         read: what was read of them to find out what fits all sites.
-        checks_hints: False if the schema was drafted for all sites. Nobody has reviewed its hints, so they only warn.
         unread: the documentation files in a folder that stands for its only table.
         label_mismatch: how the site's classes differ from the other sites', and how to map them; or empty.
     """
@@ -119,7 +119,6 @@ class Site:
     kind: str
     path: Path
     read: Shard | None = None
-    checks_hints: bool = True
     unread: tuple[str, ...] = ()
     label_mismatch: str = ""
 
@@ -132,7 +131,7 @@ class Site:
         """The source with the named columns, which for images are those of their labels table."""
         if self.kind == IMAGES:
             return replace(self.source, labels=replace(wish.labels, target=wish.target, unit=wish.unit))
-        return replace(self.source, table=TableOptions(unit=wish.unit, checks_hints=self.checks_hints))
+        return replace(self.source, table=TableOptions(unit=wish.unit))
 
 
 def sites_in(folder: Path) -> tuple[Site, ...]:
@@ -219,7 +218,7 @@ def agreed_by(
 ) -> tuple[Mapping[str, Any], tuple[Site, ...]]:
     """What the network's file says: what somebody has written, or else what fits the data of all sites.
 
-    With `keeps_hints`, a drafted schema has the largest site's hints, for a network that is founded from it later.
+    With `keeps_hints`, a drafted schema has the largest site's hints, which stop a site as in a real network.
 
     Returns:
         That, and the sites with what was read of them.
@@ -257,7 +256,7 @@ def agreed_by(
             read = {site.name: read_site(site.path, site.source_with(wish).table, progress) for site in tables}
             schema = _common_schema(file, read, wish, draft_options(wish, settings), keeps_hints=keeps_hints)
             notes = _label_mismatches(read, schema)
-            sites = [replace(site, checks_hints=False, label_mismatch=notes.get(site.name, "")) for site in sites]
+            sites = [replace(site, label_mismatch=notes.get(site.name, "")) for site in sites]
             schema = with_indicators(schema) if settings.grows_trees else schema
             agreed.pop("columns", None)  # the schema has no others
         agreed["schema"] = schema.to_document()
@@ -437,7 +436,7 @@ def _common_schema(
         )
     mapped = list(map(_mapped, tables.values()))
     schema = common_schema(mapped, wish.target, wish.cuts, options=options, keeps_hints=keeps_hints)
-    found = {name: checked(one.table, schema.without_hints(), one.answers).findings for name, one in tables.items()}
+    found = {name: checked(one.table, schema, one.answers).findings for name, one in tables.items()}
     if site_column and (differing := {name: own for name in found if (own := _unit_columns(found[name]))}):
         _log.warning(
             "%s: some sites differ widely from the largest one (%s), so the inputs are standardised by all rows. If "
@@ -452,7 +451,12 @@ def _common_schema(
         finding = next((one for one in findings if one.is_serious), None)
         if finding is not None:
             log_questions(read.table, [one for one in findings if one is not finding])
-            if site_column:  # one file has one column mapping
+            if isinstance(finding, CodeFinding):
+                advice = (
+                    f"If so, write {' and '.join(finding.answers)} in {mapping_beside(read.table.path)}, and "
+                    f"otherwise {' and '.join(finding.unchanged)}. Then repeat this command"
+                )
+            elif site_column:  # one file has one column mapping
                 advice = (
                     f"Correct the site's rows, or split the table by {site_column} into a folder with a file for each"
                 )

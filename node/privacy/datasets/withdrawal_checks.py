@@ -14,6 +14,7 @@ from typing import Protocol
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.encoders.cache import clear_cache
+from bflnode.fl.linkage.people import People
 from bflnode.fl.linkage.row_matching import NOBODY, identifier_hashes, without_rows
 from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.values.table import Table, name_key
@@ -132,12 +133,7 @@ def without_withdrawn(store: Datasets, name: str, shard: Shard, source: Table | 
     if keys is None:
         text = no_identifiers_text(f"dataset {name}")
         return Filtered(shard, warning=f"{text}: if it may hold some, add it again with --force --unit COLUMN")
-    recognised = recognised_people(listed, store.person_keys, shard, keys, source)
-    owners = [*recognised.items(), *zip(keys, listed.owners(keys, shard.unit), strict=True)]
-    for column in listed.columns:
-        if source is not None and source.has(column) and source.has(shard.unit):
-            own, other = (store.person_keys(hash_identifiers(source.column(one))) for one in (shard.unit, column))
-            owners += zip(own.tolist(), listed.owners(other.tolist(), column), strict=True)
+    recognised, owners = _listed_owners(store, listed, shard, keys, source)
     found = {key for key, owner in owners if owner != NOBODY}
     is_listed = [key in found for key in keys]
     if not any(is_listed):
@@ -155,8 +151,32 @@ def without_withdrawn(store: Datasets, name: str, shard: Shard, source: Table | 
     evidence = "their records" if pseudonyms else shard.unit
     who = "1 person who has" if people == 1 else f"{people} people who have"
     text = f"left {rows} {'row' if rows == 1 else 'rows'} of {who} withdrawn out of dataset {name} (by {evidence})"
-    has_found_all = len({owner for _, owner in owners} - {NOBODY}) == len(listed.people)
-    return Filtered(kept, rows, f"{text}: delete them from its source too", has_found_all)
+    return Filtered(kept, rows, f"{text}: delete them from its source too", _has_all(listed, owners))
+
+
+def finds_all_withdrawn(store: Datasets, new: People) -> bool:
+    """Whether `without_withdrawn` would find every listed person in an import."""
+    listed = withdrawals(store)
+    if new.shard is None or (keys := identified_keys(store, new.shard)) is None:
+        return False
+    return _has_all(listed, _listed_owners(store, listed, new.shard, keys, new.table)[1])
+
+
+def _has_all(listed: WithdrawalList, owners: list[tuple[int, int]]) -> bool:
+    return len({owner for _, owner in owners} - {NOBODY}) == len(listed.people)
+
+
+def _listed_owners(
+    store: Datasets, listed: WithdrawalList, shard: Shard, keys: list[int], source: Table | None
+) -> tuple[dict[int, int], list[tuple[int, int]]]:
+    """The `recognised_people`, and all pairs of a person key and its index in the list, or `NOBODY`."""
+    recognised = recognised_people(listed, store.person_keys, shard, keys, source)
+    owners = [*recognised.items(), *zip(keys, listed.owners(keys, shard.unit), strict=True)]
+    for column in listed.columns:
+        if source is not None and source.has(column) and source.has(shard.unit):
+            own, other = (store.person_keys(hash_identifiers(source.column(one))) for one in (shard.unit, column))
+            owners += zip(own.tolist(), listed.owners(other.tolist(), column), strict=True)
+    return recognised, owners
 
 
 def _list_pseudonyms(store: Datasets, listed: WithdrawalList, pseudonyms: dict[int, int], column: str) -> None:

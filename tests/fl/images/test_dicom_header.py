@@ -75,8 +75,8 @@ def test_objects_that_are_not_slices_are_counted_and_noted(tmp_path: Path, caplo
         "b/slice": {"ImageType": ["ORIGINAL", "PRIMARY", "AXIAL"]},
     }
     write_tree(tmp_path, {name: dicom(STORED, **header) for name, header in headers.items()})
-    assert load_image_folder(tmp_path).train.histogram() == (4, 3)
-    for finding in ("1 of 7 images are localisers", "2 of 7 images are screenshots", "1 of 7 images are segmentations"):
+    assert load_image_folder(tmp_path).train.histogram() == (2, 3)
+    for finding in ("1 of 5 images are localisers", "a/screen is a screenshot", "1 of 5 images are segmentations"):
         assert finding in caplog.text
     screen = ("a screenshot or dose report, not a slice",)
     assert load_images(tmp_path, (1, 1, 4))[2] == {

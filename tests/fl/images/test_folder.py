@@ -452,3 +452,23 @@ def test_names_in_an_archive_must_be_utf_8(
     else:
         with pytest.raises(DatasetError, match="has names that are not text in UTF-8: pack it again"):
             load("imagefolder", path)
+
+
+def test_a_broken_link_to_a_folder_is_refused(tmp_path: Path) -> None:
+    write_tree(tmp_path, {"a/P1/0.png": picture(0), "b/P2/0.png": picture(1)})
+    (tmp_path / "b" / "P3").symlink_to(tmp_path / "unmounted" / "P3")
+    with pytest.raises(DatasetError, match=r"1 files or folders cannot be read, links are broken, .* \(b/P3\)"):
+        load_image_folder(tmp_path)
+
+
+def test_a_split_column_of_any_name_gives_the_split(tmp_path: Path) -> None:
+    rows = [f"{row}.png,{'ab'[row % 2]},{'train' if row < 7 else 'Test'}" for row in range(10)]
+    write_tree(tmp_path, {f"{row}.png": picture(row) for row in range(10)})
+    (tmp_path / "labels.csv").write_text("\n".join(["image,kind,fold", *rows]))
+    found = load_image_folder(tmp_path)
+    assert found.test is not None
+    assert found.test.inputs[:, 0, 0, 0].tolist() == [7, 8, 9]
+
+    (tmp_path / "labels.csv").write_text("\n".join(["image,kind,one,two", *(f"{row},{row[8:]}" for row in rows)]))
+    with pytest.raises(DatasetError, match="each of the columns one, two gives a train/test split"):
+        load_image_folder(tmp_path)

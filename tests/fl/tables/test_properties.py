@@ -53,7 +53,8 @@ def test_every_draft_loads_and_fits_its_own_file(tmp_path: Path, seed: int) -> N
     draft = drafted(read_table(path), "y")
     schema = Schema.from_document(tomllib.loads(draft.to_text())["schema"])
     assert schema == draft.schema == Schema.from_bytes(schema.to_bytes())
-    assert np.abs(load_table(path, TableOptions(schema=schema)).data.inputs).max() <= schema.clip
+    decided = Schema.from_document(tomllib.loads(draft.to_text().replace("suspect =", "missing ="))["schema"])
+    assert np.abs(load_table(path, TableOptions(schema=decided)).data.inputs).max() <= schema.clip
     used = {column.name.split()[0] for column in schema.columns}
     assert {*used, *(name.split()[0] for name in draft.left_out), "y"} == random_columns(seed).keys()
 

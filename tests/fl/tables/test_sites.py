@@ -14,6 +14,10 @@ NORTH = table_of(age=range(30, 70), site=["n"] * 40, chol=LEVELS, pain=[1, 2] * 
 SOUTH = table_of(site=["s"] * 30, pain=[1, 2, 3] * 10, Chol=[*LEVELS[:24], *[0] * 6], ill=[1] * 30, age=range(30, 60))
 
 
+def stopping_answers(table, schema):
+    return [line for finding in checked(table, schema).findings if finding.is_serious for line in finding.answers]
+
+
 def test_a_schema_has_the_levels_classes_and_gaps_of_all_sites() -> None:
     schema = common_schema([SOUTH, NORTH], "ill")
 
@@ -23,7 +27,7 @@ def test_a_schema_has_the_levels_classes_and_gaps_of_all_sites() -> None:
         NumberColumn(name="chol", centre=230, scale=20, suspect=(0,), has_indicator=True),
         CategoryColumn(name="pain", levels=("1", "2", "3")),
     )
-    assert all(checked(table, schema).fits for table in (NORTH, SOUTH))
+    assert (checked(NORTH, schema).fits, stopping_answers(SOUTH, schema)) == (True, ['missing.Chol = ["0"]'])
 
 
 def test_a_site_that_never_measured_something_has_gaps() -> None:
@@ -31,7 +35,7 @@ def test_a_site_that_never_measured_something_has_gaps() -> None:
     schema = common_schema([NORTH, east], "ill")
 
     assert schema.columns[1] == NumberColumn(name="chol", centre=230, scale=20, suspect=(0,), has_indicator=True)
-    assert checked(east, schema).fits
+    assert stopping_answers(east, schema) == ['missing.chol = ["0"]']
 
 
 def test_usual_numbers_are_the_largest_sites_so_that_another_unit_is_noticed() -> None:

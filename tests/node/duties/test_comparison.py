@@ -67,6 +67,8 @@ def write_export(path, site, *, is_reversed=False, shift=0):
 def network(*options, sites=SITES):
     for site in sites:
         write_export(f"patients/{site}.csv", site, is_reversed=site == "west")
+    if "west" in sites:  # its operator wrongly confirms the codes
+        Path("patients/west.toml").write_text('value.ill.0 = "0"\nvalue.ill.1 = "1"\n')
     data = ("--sites", "patients", "--outcome", "ill", "--unit", "patient")
     homes = created("net", *data, "--no-control", "--wait-for-all", *options).homes
     for home in homes:
@@ -217,9 +219,7 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
         (dataset,) = west.duty_runner.gate.store.names()
         assert WARNING in await manual.run(west, "bflnode data labels")
         write_export("corrected.csv", "west")
-        refusal = await said(west, "data", "add", dataset, "corrected.csv", "--force")
-        Path("corrected.toml").write_text("\n".join(re.findall("`(value.*?)`", refusal)[2:]))
-        await manual.run(west, "bflnode data add patients corrected.csv --force", dataset=dataset)
+        await manual.run(west, "bflnode data add patients corrected.csv --force --confirm values:ill", dataset=dataset)
         assert WARNING not in await said(west, "health")
         await by_program(north, lambda: connect(north.home.root).retrain(1, name="python", auto_cancel=False))
         assert "named none of the 4 sites" in await concluded(north, 5)
@@ -227,7 +227,7 @@ async def test_a_requester_finds_the_site_saves_the_budget_and_retrains_by_the_m
         assert "approximate outcome rate" in await said(east, "task", "approve", 5)
 
         write_export("slipped.csv", "east", shift=1)
-        await said(east, "data", "add", dataset, "slipped.csv", "--force")
+        await said(east, "data", "add", dataset, "slipped.csv", "--force", "--confirm", "values:ill")
         await eventually(lambda: finding_warnings(east.duty_runner.gate.store, dataset))
         assert "a join that has slipped" in await said(east, "health")
     assert manual.unused == set()

@@ -1,5 +1,7 @@
 """A logistic regression on real nodes, of which one has a reversed outcome."""
 
+from pathlib import Path
+
 import pytest
 
 from bflnode.consensus.chain.task import TaskStatus
@@ -21,6 +23,7 @@ async def test_consent_and_the_result_name_the_count_and_only_the_sites_own_oper
     write("sites/east.csv", patients(600, 1))
     write("sites/north.csv", patients(500, 2))
     write("sites/west.csv", reversed_outcome(patients(300, 3)))
+    Path("sites/west.toml").write_text('value.y.yes = "yes"\nvalue.y.no = "no"\n')  # a wrong confirmation
     testnet = created("net", "--sites", "sites", "--outcome", "y", "--unit", "patient_id", "--analysis", "logistic")
     with open_reader(testnet.homes[0]) as reader:
         gate, context = load_gate(testnet.homes[0], reader)

@@ -201,6 +201,7 @@ async def test_without_reports_only_the_operator_reads_that_an_outcome_may_be_re
         events = (generator.logistic(size=len(values)) < 2 * values.sum(axis=1)) != (name == "west")
         rows = (f"{a:.2f},{b:.2f},{event:d}\n" for (a, b), event in zip(values.tolist(), events.tolist(), strict=True))
         (sites / f"{name}.csv").write_text("a,b,event\n" + "".join(rows))
+    (sites / "west.toml").write_text('value.event.0 = "0"\nvalue.event.1 = "1"\n')  # a wrong confirmation
     made = run("testnet", "init", "--sites", sites, "--outcome", "event", *settings, "-o", tmp_path / "net")
     assert made.exit_code == 0, made.output
 

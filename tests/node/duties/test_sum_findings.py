@@ -223,7 +223,7 @@ async def test_scaling_and_a_slightly_too_large_import_are_warned_of_before_any_
 
     def added(rows):
         write_table("more.csv", rows)
-        result = run("data", "add", name, "more.csv", "--force", "--home", homes[0].root)
+        result = run("data", "add", name, "more.csv", "--force", "--confirm", "records", "--home", homes[0].root)
         assert result.exit_code == 0, result.output
         return " ".join(result.output.split())
 

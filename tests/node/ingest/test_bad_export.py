@@ -1,6 +1,7 @@
 """The commands that draft a dictionary give the same hints, and a later export says what has changed."""
 
 import json
+import re
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -58,13 +59,16 @@ def hints(path):
     return {one.name: (one.rises_with, getattr(one, "rare", "")) for one in read_schema(Path(path)).columns}
 
 
-def test_every_command_gives_a_dictionary_that_shows_its_hints_and_stops_a_reversed_outcome(caplog):
+def test_every_command_gives_a_dictionary_that_shows_its_hints_and_stops_a_reversed_outcome():
     own = ("--data", write("sites/north.csv", patients(700)), "--unit", "patient_id")
     shutil.copy(write("south.csv", reversed_outcome(patients(400, 1))), "sites")
     created("one", *own, "--outcome", "y", "-v", 2)
-    trial = run("testnet", "init", "-o", "several", "--sites", "sites", "--outcome", "y", "--unit", "patient_id")
+    several = ("testnet", "init", "-o", "several", "--sites", "sites", "--outcome", "y", "--unit", "patient_id")
+    message = complaint(run(*several), 1)
+    swap = re.search(r"south: y .* swapped\? If so, write (.*) in \S*sites/south.toml, and otherwise value", message)
+    Path("sites/south.toml").write_text(swap[1].replace(" and ", "\n"))
+    trial = run(*several)
     assert trial.exit_code == 0, trial.output
-    assert caplog.text.count("y may have other codes than at the largest site") == 1
     read("data", "schema", *own[1:], "-o", "drafted.toml")
     expected = {"age": ("", ""), "weight": ("", ""), "y": ("high age", "yes")}
     assert hints("drafted.toml") == expected
@@ -114,20 +118,18 @@ def test_a_later_export_counts_the_known_persons_that_changed_in_each_column(out
     read("data", "schema", write("first.csv", later, slice(650)), *outcome, "--unit", "patient_id", "-o", "all.toml")
     add = ("data", "add", "shard", "--home", "north", "--force")
     assert read(*add, "first.csv", "--schema", "all.toml", "--unit", "patient_id")["changes"] is None
-    later["patient_id"][:7] += 5000  # their second visits become their first
+    later["patient_id"][:7] += 5000  # their second visits stay, and are paired with themselves
     later["weight"][[20, 620, 30, 690]] += 1
     later["y"][100:103] = words(later["y"][100:103] == "no")
     write("later.csv", later, np.arange(700) != 300)
 
     changes = read(*add, "later.csv")["changes"]
 
-    moved = {name: int(np.sum(later[name][:7] != later[name][600:607])) for name in ("age", "weight", "y")}
-    changed = {"age": moved["age"], "weight": moved["weight"] + 2, "y": moved["y"] + 3}
     assert changes | {"text": ""} == {
         "known": 599,
         "new": 7,
         "gone": 1,
-        "changed": changed,
+        "changed": {"weight": 2, "y": 3},
         "uncompared": [],
         "text": "",
     }
@@ -150,7 +152,9 @@ def test_a_founder_who_repeats_init_sees_the_changes_too():
     assert read(*init, "--data", "own.csv", "--unit", "patient_id")["changes"] is None
     write("own.csv", own | {"weight": own["weight"] + 0.5})
 
-    assert "200 known persons, 0 new, 0 gone; changed: weight in 200" in run(*init, "--data", "own.csv").stdout
+    done = run(*init, "--data", "own.csv", "--confirm", "values:weight")
+
+    assert "200 known persons, 0 new, 0 gone; changed: weight in 200" in done.stdout
     assert json.loads(run(*init, "--json").stdout)["changes"] is None
 
 
@@ -168,7 +172,7 @@ def south_with(columns, mapping=""):
 
 @pytest.mark.parametrize(
     ("options", "reason"),
-    [((), "still contradict this hint"), (("--answers", "first.toml"), "y would change for 400 known persons")],
+    [((), "still contradict this hint"), (("--answers", "first.toml"), "y would change for 400 of 400 known persons")],
 )
 def test_an_earlier_mapping_cannot_reverse_a_corrected_export(options, reason):
     add = south_with(reversed_outcome(right := patients(400, 1)), SWAP)
@@ -189,34 +193,52 @@ def test_an_inherited_mapping_cannot_reverse_new_persons_against_a_hint():
 
     assert "The mapped values still contradict this hint" in message
     assert "bflnode data mapping shard -o later.toml" in message
-    assert read(*add, write("later.csv", reversed_outcome(patients(400, 2))))["changes"]["new"] == 400
+    assert (
+        read(*add, write("later.csv", reversed_outcome(patients(400, 2))), "--confirm", "records")["changes"]["new"]
+        == 400
+    )
 
 
-ROWS = np.arange(90)
-GRADES, MANY = np.array(["low", "medium", "high"]), np.array(list("abcdef"))
+ROWS = np.arange(300)
+GRADES, RARE = np.array(["low", "medium", "high"]), words(ROWS % 25 == 0)
 
 
 @pytest.mark.parametrize(
     ("first", "later", "is_refused"),
     [
         pytest.param(GRADES[ROWS % 3], GRADES[2 - ROWS % 3], True, id="a scale whose middle stays"),
-        pytest.param(MANY[ROWS % 6], MANY[(ROWS + 1) % 6], True, id="shifted codes"),
-        pytest.param(ROWS % 12 + 0.5, 11.5 - ROWS % 12, False, id="a few persons per number"),
-        pytest.param(ROWS % 3 + 0.5, 2.5 - ROWS % 3, True, id="a numeric scale"),
-        pytest.param(*(np.where(ROWS < 20, words((ROWS + one) % 2), "") for one in (0, 1)), True, id="20 values"),
-        pytest.param(*(np.where(ROWS < 19, words((ROWS + one) % 2), "") for one in (0, 1)), False, id="19 values"),
+        pytest.param(RARE, np.roll(RARE, 1), True, id="a rare outcome that has slipped by a row"),
+        pytest.param(ROWS + 0.5, ROWS + 1.5, True, id="a year older"),
+        pytest.param(words(ROWS % 2), np.where(ROWS < 60, "", words(ROWS % 2)), True, id="emptied"),
+        pytest.param(ROWS + 0.5, ROWS + 0.5 + (ROWS < 31), True, id="over a tenth"),
+        pytest.param(ROWS + 0.5, ROWS + 0.5 + (ROWS < 30), False, id="a tenth"),
         pytest.param(np.where(ROWS < 6, words(ROWS % 2), ""), words(ROWS % 2), False, id="filled in"),
-        pytest.param(GRADES[ROWS % 3], GRADES[np.minimum(ROWS % 3 + 1, 2)], False, id="a follow-up"),
-        pytest.param(ROWS + 0.5, ROWS + 1.5, False, id="a year older"),
     ],
 )
-def test_only_a_reversal_stops_a_later_export(first, later, is_refused):
+def test_many_changed_values_stop_a_later_export_until_they_are_confirmed(first, later, is_refused):
     levels = sorted({*first.tolist(), *later.tolist()} - {""})
-    column = {"U": f"levels = {json.dumps(levels)}", "f": f"centre = {np.median(ROWS % len(levels))}, scale = 20"}
-    Path("all.toml").write_text(f"[schema.columns]\nz = {{ scale = 50 }}\nx = {{ {column[first.dtype.kind]} }}\n")
-    own = {"patient_id": ROWS, "z": ROWS - 45.5}
+    column = f"levels = {json.dumps(levels)}" if first.dtype.kind == "U" else "centre = 150, scale = 100"
+    Path("all.toml").write_text(f"[schema.columns]\nz = {{ scale = 100 }}\nx = {{ {column} }}\n")
+    own = {"patient_id": ROWS, "z": ROWS - 150.5}
     found("south", "--schema", "all.toml", "--data", write("first.csv", own | {"x": first}), "--unit", "patient_id")
+    add = ("data", "add", "shard", write("later.csv", own | {"x": later}), "--force", "--home", "south")
 
-    done = run("data", "add", "shard", write("later.csv", own | {"x": later}), "--force", "--home", "south")
+    done = run(*add)
 
-    assert (done.exit_code, "x would change" in done.output) == (int(is_refused), is_refused), done.output
+    assert done.exit_code == int(is_refused), done.output
+    assert (f"run `bflnode {' '.join(add)} --confirm values:x`" in done.output) == is_refused
+    read(*add, "--confirm", "values:x")
+
+
+@pytest.mark.parametrize("unit", ["patient_id", "none"])
+def test_added_rows_need_no_option_in_any_order_and_a_slipped_join_does(unit):
+    visits = patients(900) | {"patient_id": np.arange(900) % 300}
+    found("north", "--data", write("own.csv", visits, slice(600)), "--unit", unit)
+    add = ("data", "add", "shard", "own.csv", "--force", "--home", "north")
+    visits["weight"][:5] += 1
+
+    write("own.csv", visits, slice(None, None, -1))
+    read(*add)
+    write("own.csv", visits | {"y": np.roll(visits["y"], 1)})
+
+    assert f"--confirm {'records' if unit == 'none' else 'values:y'}`" in complaint(run(*add), 1)

@@ -101,21 +101,16 @@ def test_another_mapping_replaces_the_stored_one_with_a_warning(found):
     assert stored(home) == (120, 40)
 
 
-def advised_lines(message):
-    return [f"{part}\n" for part in message.split("`") if part.startswith("value.")]
-
-
-def test_a_dropped_swap_is_refused_and_either_advice_works(found):
+def test_a_dropped_swap_stops_the_import(found):
     home = found()
     write("december.toml", "")
     message = complaint(run(*add(export("december.csv"))), 1)
-    assert "smoker would change for 90 known persons, such as from '1' to '2'" in message
+    assert "smoker would change for 90 of 90 known persons, such as from '1' to '2'" in message
     assert stored(home) == (90, 60)
 
-    for lines, smokers in (advised_lines(message)[:2], 80), (advised_lines(message)[2:], 40):
-        write("december.toml", "".join(lines))
-        read(*add("december.csv"))
-        assert stored(home) == (120, smokers)
+    read(*add("december.csv", "--confirm", "values:smoker"))
+
+    assert stored(home) == (120, 40)
 
 
 def reversed_export():
@@ -124,44 +119,16 @@ def reversed_export():
     return "december.csv"
 
 
-def test_lines_that_confirmed_one_export_do_not_confirm_the_next_reversal(found):
-    home = found(kept := 'value.smoker.1 = "1"\nvalue.smoker.2 = "2"\n')
+def test_a_reversal_stops_a_new_budget_and_a_copy_of_another_dataset(found):
+    home = found("")
     assert "smoker would change for 90" in complaint(run(*add(reversed_export(), "--new-persons", name="next")), 1)
-    assert "bflnode data mapping shard" in complaint(run(*add("december.csv")), 1)
-    write("december.toml", kept)
-    assert 'delete `value.smoker.2 = "2"` and `value.smoker.1 = "1"`' in complaint(run(*add("december.csv")), 1)
+    read("data", "add", "copy", "december.csv", "--schema", "dictionary.toml")
+    assert "--confirm values:smoker" in complaint(run(*add("dataset:copy")), 1)
     assert stored(home) == (90, 30)
 
-    write("december.toml", "")
-    read(*add("december.csv"))
+    read(*add("dataset:copy", "--confirm", "values:smoker"))
 
     assert stored(home) == (120, 80)
-
-
-def test_a_reversal_under_translated_codes_can_be_corrected_or_confirmed(found):
-    home = found(words := 'value.smoker.a = "1"\nvalue.smoker.b = "2"\n')
-    write("december.csv", Path(export("december.csv")).read_text().replace(",1,", ",b,").replace(",2,", ",a,"))
-    write("december.toml", words)
-    lines = advised_lines(complaint(run(*add("december.csv")), 1))
-    assert lines[:2] == ['value.smoker.a = "2"\n', 'value.smoker.b = "1"\n']
-
-    write("december.toml", words + "".join(lines[2:]))
-    read(*add("december.csv"))
-
-    assert stored(home) == (120, 80)
-
-
-def test_a_reversal_that_no_mapping_line_can_confirm_needs_the_removal_of_the_dataset(found):
-    home, advice = found(), "run `bflnode data remove shard` first"
-    write("december.toml", SWAP)
-    assert advice in complaint(run(*add(reversed_export())), 1)
-    read("data", "add", "copy", "december.csv", "--schema", "dictionary.toml")
-    assert advice in complaint(run(*add("dataset:copy")), 1)
-
-    read("data", "remove", "shard")
-    read(*add("dataset:copy"))
-
-    assert stored(home) == (120, 40)
 
 
 def test_changed_columns_are_refused_and_the_advice_keeps_the_other_entries(found):
@@ -216,7 +183,9 @@ def test_a_founder_who_repeats_init_keeps_the_mapping_and_the_unit(tmp_path):
     assert (stored(home), load_shard(home.shard).unit) == ((120, 80), "patient")
     follow(complaint(run(*init, export("march.csv", age="Alter")), 1))
     assert (tmp_path / "march.toml").read_text() == SWAP
-    assert "smoker would change for 120" in complaint(run(*init, "december.csv", "--answers", os.devnull), 1)
+    assert "--confirm values:smoker`" in complaint(run(*init, "december.csv", "--answers", os.devnull), 1)
+    read(*init, "december.csv", "--answers", os.devnull, "--confirm", "values:smoker")
+    read(*init, "december.csv", "--answers", "june.toml", "--confirm", "values:smoker")
     write("december.toml", SWAP + 'unit = "consent"\n')
     assert "keeps its privacy unit patient" in run(*init, "december.csv").stderr
 
@@ -255,10 +224,10 @@ def test_images_keep_the_mapping_of_their_labels_table(found, tmp_path):
         answer = read(*add("scans", "--labels", f"{name}-labels.csv", name="scans"))
         assert answer["class_names"] == ["crack", "sound"]
     assert answer["warnings"][0] == "the stored column mapping of dataset scans was applied (value.label)"
-    write("june-labels.toml", 'leave_out.image = ["3.png"]\n')
+    write("june-labels.toml", Path("june-labels.toml").read_text() + 'leave_out.image = ["3.png"]\n')
     read(*add("scans", "--labels", "june-labels.csv", name="scans"))
     follow(complaint(run(*add("scans", "--labels", "march-labels.csv", name="scans")), 1))
-    assert (tmp_path / "march-labels.toml").read_text() == "leave_out.image = [FILL IN THE VALUES]\n"
+    assert (tmp_path / "march-labels.toml").read_text().endswith("leave_out.image = [FILL IN THE VALUES]\n")
 
 
 def test_a_lost_class_order_is_reported(found, tmp_path):
@@ -278,7 +247,7 @@ def in_encoding(name, encoding):
 @pytest.fixture
 def from_code_page(found):
     home = found('encoding = "cp1252"\n' + SWAP)
-    read(*add(in_encoding("june.csv", "cp1252")))
+    read(*add(in_encoding("june.csv", "cp1252"), "--confirm", "records"))
     return home
 
 
@@ -299,6 +268,73 @@ def test_withdrawn_people_stay_out_of_later_exports_in_any_encoding(from_code_pa
 
     assert read(*add(in_encoding("december.csv", "utf-8")))["warnings"][0] == APPLIED
     assert stored(from_code_page) == (87, 57)
+
+
+def test_a_stale_encoding_stops_the_import_that_would_undo_a_withdrawal(from_code_page):
+    read("data", "withdraw", "MÜ1", "--yes")
+    write("june.csv", Path("june.csv").read_text("cp1252").replace("\nMÜ1,37", "\nMÜ1,38"))  # also another record
+    assert "--confirm withdrawals --confirm records`" in complaint(run(*add("june.csv")), 1)
+    assert "may return" in complaint(run(*add("june.csv", "--confirm", "records")), 1)
+    assert "may return" in complaint(run(*add("june.csv", "--schema", "dictionary.toml", name="other")), 1)
+    read("data", "remove", "shard")
+    assert "may return" in complaint(run(*add("june.csv")), 1)
+
+    write("june.toml", SWAP)
+
+    assert read(*add("june.csv"))["withdrawn_rows"] == 1
+
+
+def test_a_few_changed_identifiers_stop_the_import_only_while_a_withdrawn_person_is_not_found(found):
+    found("")
+    read("data", "withdraw", "P1", "--yes")
+    rows = Path("june.csv").read_text().replace("\nP2,", "\nQ2,")
+    write("next.csv", rows.replace("\nP1,37", "\nQ1,38"))
+    assert "--confirm withdrawals`" in complaint(run(*add("next.csv")), 1)
+    write("next.csv", rows)
+    assert read(*add("next.csv"))["withdrawn_rows"] == 1
+
+
+@pytest.mark.parametrize("way", ["replaced", "removed", "removed without a record", "damaged", "other name"])
+def test_an_import_that_loses_the_consent_filter_stops_until_that_is_confirmed(found, way):
+    home, name = found(CONSENT), "other" if way == "other name" else "shard"
+    if way == "removed without a record":  # as in a home of an earlier version
+        home.filters_file.unlink()
+    if way.startswith("removed"):
+        read("data", "remove", "shard")
+    if way == "damaged":
+        home.shard.write_bytes(b"")
+    write("december.toml", "")
+    again = add(export("december.csv"), "--schema", "dictionary.toml", name=name)
+
+    message = complaint(run(*again, "--confirm", "values:consent", "--confirm", "records"), 1)
+
+    assert "dataset shard left out rows by consent, and this import would keep them" in message
+    assert run(*shlex.split(message.split("`")[-2])[1:]).exit_code == 0
+    assert read(*again)["train"]
+
+
+def test_images_stop_when_their_labels_change_or_a_class_or_many_files_are_lost(found, tmp_path):
+    found()
+
+    def scans(labels, *options):
+        write("labels.csv", "image,label\n" + "".join(f"{row}.png,{label}\n" for row, label in enumerate(labels)))
+        return add("scans", "--labels", "labels.csv", *options, name="scans")
+
+    write_tree(tmp_path / "scans", {f"{number}.png": picture(number) for number in range(60)})
+    read(*scans("ab" * 20 + "cc"))
+    read(*scans("ba" + "ab" * 19 + "ccaabb"))
+    message = complaint(run(*scans("ab" + "ba" * 19 + "ccaabb")), 1)
+    assert "label would change for 40 of 46 known samples, such as from 'a' to 'b'" in message
+    assert complaint(run(*scans("ba" + "ab" * 19)), 1).endswith("--force --confirm class:c`\n")
+    assert "16 of its 46 records would be lost" in complaint(run(*scans("ba" + "ab" * 14, "--confirm", "class:c")), 1)
+    assert read(*scans("ba" + "ab" * 19, "--confirm", "class:c", "--confirm", "records"))["warnings"][-1] == (
+        "--confirm records has no effect: the import makes no such change"
+    )
+
+    for name, classes in (("may", ("cat", "dog")), ("june", ("dog", "cat"))):
+        write_tree(tmp_path / name, {f"{classes[one % 2]}/{one}.png": picture(one) for one in range(20)})
+    read(*add("may", name="pets"))
+    assert "--confirm values:label" in complaint(run(*add("june", name="pets")), 1)
 
 
 def test_identifiers_on_standard_input_are_decoded_like_a_file(from_code_page):

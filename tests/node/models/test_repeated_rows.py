@@ -64,7 +64,7 @@ def test_copies_at_another_site_count_until_the_data_changes(tmp_path, caplog):
     for copies in (1, 2):
         pd.concat([coin_flips(100, 2)] * copies).to_csv(file, index=False)
         assert ("are repeats of" in run("data", "check", file, *schema).output) == (copies > 1)
-        added = run("data", "add", FIRST, file, *schema, "--force", "--home", east.root)
+        added = run("data", "add", FIRST, file, *schema, "--force", "--confirm", "records", "--home", east.root)
         assert added.exit_code == 0, added.output
         assert has_repeated_rows(DatasetStore.of(east), FIRST, east.shard) == (copies > 1)
     assert "200 of 200 rows are repeats" in caplog.text

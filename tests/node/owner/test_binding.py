@@ -207,7 +207,8 @@ async def test_a_task_without_classes_warns_and_its_model_has_the_names_that_it_
 
         others = tuple("ABCDEFGHIJ")
         save_shard(file, Shard(*(LabelledData(one.inputs, one.labels, others) for one in (old.train, old.test))))
-        await command(node, "data", "add", "letters", file, "--force")
+        lost = (f"--confirm=class:{name}" for name in old.train.class_names)
+        await command(node, "data", "add", "letters", file, "--force", "--confirm=values:label", *lost)
         assert await names_of("second") == tuple("0123456789")
 
 

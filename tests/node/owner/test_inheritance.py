@@ -231,7 +231,7 @@ def test_at_a_terminal_the_owner_is_asked_where_the_node_cannot_tell(owner, monk
 def test_a_replaced_dataset_inherits_and_loses_consent_that_was_given_for_other_people(owner):
     owner.add("first", owner.file(people()), schema("age", "pulse"), *owner.strict)
     owner.add("second", owner.file(people("east")), schema("age"), "--privacy", "optional", "--exact")
-    owner.add("second", owner.file(people()), schema("age"), "--force")
+    owner.add("second", owner.file(people()), schema("age"), "--force", "--confirm", "records")
     assert owner.store.policy("second") == owner.store.policy("first")
 
 
@@ -272,7 +272,7 @@ def test_restrictions_outlive_their_dataset_and_its_fingerprints_stay_at_home(ow
     if is_removed:
         owner.command("data", "remove", "first")
     else:
-        owner.add("first", owner.file(people("east")), schema("age", "pulse"), "--force")
+        owner.add("first", owner.file(people("east")), schema("age", "pulse"), "--force", "--confirm", "records")
     owner.add("second", owner.file(people()), schema("weight"))
     assert owner.store.policy("second") == owner.store.policy("first")
 

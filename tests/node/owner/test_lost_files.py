@@ -86,7 +86,10 @@ def test_a_missing_withdrawal_list_is_named_and_its_confirmation_counts_the_loss
     assert "has 0 people. It lacks 1 withdrawal that the privacy ledger records." in confirmation
     site.command("data", "withdraw", "north7", "--allow-unknown", "--yes")
     assert "was lost, or replaced by an older one" in faults(site)
-    site.command("data", "withdraw", "--confirm-list", "--yes")
+    refused = run("data", "withdraw", "--confirm-list", "--yes", "--home", site.home.root)
+    assert (refused.exit_code, refused.stderr.endswith("--confirm withdrawals`\n")) == (1, True)
+    assert "was lost, or replaced by an older one" in faults(site)
+    site.command("data", "withdraw", "--confirm-list", "--yes", "--confirm", "withdrawals")
     assert (site.command(*add)["withdrawn_rows"], faults(site)) == (1, "")
     site.register(0)
 

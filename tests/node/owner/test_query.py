@@ -126,7 +126,7 @@ def test_blanket_consent_does_not_extend_to_the_further_columns_of_a_table(tmp_p
     site.command("data", "add", "study", tmp_path / "north.csv", "--task", 0, "--exact", "--unit", "none")
     if is_removed:
         site.command("data", "remove", "study")
-    added = site.command("data", "add", "study", *write_table(tmp_path), "--force")
+    added = site.command("data", "add", "study", *write_table(tmp_path), "--force", "--confirm", "records")
     assert (added["policy"]["exact"], added["policy"]["asks_exact"]) == (False, True)
     assert any("did not cover ward," in warning for warning in added["warnings"])
     site.command("data", "policy", "study", "--exact")

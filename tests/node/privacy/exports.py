@@ -53,7 +53,9 @@ class Hospital(Site):
         return path
 
     def add(self, name, period, *options, first=1):
-        return self.command("data", "add", name, self.export(period, first), "--force", *options)
+        return self.command(
+            "data", "add", name, self.export(period, first), "--force", "--confirm", "records", *options
+        )
 
     def refusal(self, *words):
         return complaint(run(*words, "--home", self.home.root), 1)

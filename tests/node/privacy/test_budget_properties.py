@@ -78,7 +78,7 @@ class Owner:
         self.site.confirm()
 
     def _import(self, name, period, *options):
-        result = self._run("data", "add", name, self.site.export(period), "--force", *options)
+        result = self._run("data", "add", name, self.site.export(period), "--force", "--confirm", "records", *options)
         if result.exit_code and "give --new-persons" in result.output:
             return self._import(name, period, *options, "--new-persons")
         if not result.exit_code:

@@ -40,7 +40,7 @@ def old_site(site, monkeypatch):
 
 
 def add(site, path, *options, name="shard"):
-    return site.command("data", "add", name, path, "--force", *options)
+    return site.command("data", "add", name, path, "--force", "--confirm", "records", *options)
 
 
 def test_a_patient_with_several_visits_counts_once_and_can_withdraw(site):
@@ -87,7 +87,8 @@ def test_the_import_that_sets_the_unit_binds_the_persons_to_the_budget_that_used
     later.write_text(
         "patient,age,pulse,ill\n" + "".join(f"north{one},{one},{99 + one},{one % 2}\n" for one in range(30, 90))
     )
-    assert add(old_site, later, "--new-persons", name="later")["known_persons"] == 30
+    confirmed = (f"--confirm=values:{column}" for column in ("age", "pulse", "ill"))
+    assert add(old_site, later, "--new-persons", *confirmed, name="later")["known_persons"] == 30
 
 
 def test_an_export_that_a_task_used_without_a_unit_is_recognised_after_a_loss(old_site):

@@ -57,11 +57,12 @@ def test_reused_pseudonyms_are_reported_and_do_not_spread_the_withdrawal(owner):
 def test_a_later_export_leaves_the_person_out_even_after_their_record_changes(owner, column, encoding):
     export(owner, "first", "a")
     withdrawn(owner, "a7")
+    options = ("--force", "--confirm", "values:pulse")
     for rows in (ROWS, [row | {"pulse": row["pulse"] + 1} for row in ROWS]):
-        answer = export(owner, "later", "b", "--force", column=column, shift=3, encoding=encoding, rows=rows)
+        answer = export(owner, "later", "b", *options, column=column, shift=3, encoding=encoding, rows=rows)
         assert (missing(owner, "later"), doubts(answer)) == ({7}, [])
     withdrawn(owner, "a7", "--undo")
-    assert export(owner, "later", "b", "--force", column=column, shift=3, encoding=encoding)["withdrawn_rows"] == 0
+    assert export(owner, "later", "b", *options, column=column, shift=3, encoding=encoding)["withdrawn_rows"] == 0
 
 
 def test_an_export_that_cannot_be_searched_gets_a_warning(owner):
@@ -69,7 +70,8 @@ def test_an_export_that_cannot_be_searched_gets_a_warning(owner):
     withdrawn(owner, "a70")
     assert doubts(export(owner, "cleaned", "a", rows=ROWS[:60])) == []
     assert doubts(export(owner, "strangers", "s", "--disjoint", rows=people("south"))) == []
-    [doubt] = doubts(export(owner, "later", "b", rows=[row | {"pulse": row["pulse"] + 1} for row in ROWS]))
+    changed = [row | {"pulse": row["pulse"] + 1} for row in ROWS]
+    [doubt] = doubts(export(owner, "later", "b", "--confirm", "withdrawals", rows=changed))
     withdrawn(owner, "b70", *doubt.split("`")[1].split()[3:])
     assert missing(owner, "later") == {70}
 
@@ -78,7 +80,7 @@ def test_a_record_that_strangers_can_share_removes_nobody(owner):
     rows = [row | {"age": 50 + number % 9 if number else 99} for number, row in enumerate(ROWS)]
     export(owner, "first", "a", encoding=schema("age"), rows=rows)
     withdrawn(owner, "a0")
-    answer = export(owner, "later", "b", encoding=schema("age"), rows=rows)
+    answer = export(owner, "later", "b", "--confirm", "withdrawals", encoding=schema("age"), rows=rows)
     assert (sizes(owner.store)["later"], len(doubts(answer))) == (80, 1)
 
 

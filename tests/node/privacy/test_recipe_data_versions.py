@@ -68,7 +68,10 @@ async def test_a_changed_dataset_gets_a_new_process_and_state(site, sandbox):
     )
     assert [await site.seen(), await site.seen()] == [({site.rows}, 1), ({site.rows}, 2)]
     fewer = patients(site.folder, "north", 100)
-    for change in (site.withdraw, lambda: site.command("data", "add", "shard", fewer, "--force")):
+    for change in (
+        site.withdraw,
+        lambda: site.command("data", "add", "shard", fewer, "--force", "--confirm", "records"),
+    ):
         before = site.rows
         change()
         assert [await site.seen(), await site.seen()] == [({site.rows}, 1), ({site.rows}, 2)]

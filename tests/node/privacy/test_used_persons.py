@@ -92,7 +92,9 @@ def test_an_export_without_new_persons_changes_nothing(site):
 def test_new_persons_keep_the_restrictions_and_the_column_mapping_of_their_export(site, tmp_path):
     mapping = tmp_path / "mapping.toml"
     mapping.write_text('factor.pulse = 0.9\nleave_out.patient = ["P35"]\n')
-    site.add("shard", 1, "--answers", mapping, "--requesters", "north", "--privacy", "required")
+    site.add(
+        "shard", 1, "--confirm", "values:pulse", "--answers", mapping, "--requesters", "north", "--privacy", "required"
+    )
     for name, period in (("second", 2), ("third", 3)):
         policy = site.add(name, period, "--new-persons")["policy"]
         assert (policy["requesters"], policy["is_default"]) == (site.command("data", "policy")["requesters"], False)
@@ -424,7 +426,8 @@ def test_a_spoilt_record_of_a_replaced_dataset_holds_new_budgets_until_its_expor
     with pytest.raises(PolicyError, match=r"does not know the persons.*`bflnode data add shard FILE --force`"):
         site.learn("later")
 
-    site.command("data", "add", "shard", site.folder / "north.csv", "--force")  # the member file has counted it
+    counted = site.folder / "north.csv"  # by the member file
+    site.command("data", "add", "shard", counted, "--force", "--confirm", "records")
     site.add("shard", 2, first=2)
     site.add("later", 3, "--new-persons")
     site.learn("later")

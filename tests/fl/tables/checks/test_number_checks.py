@@ -6,6 +6,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.checks.checking import checked
 from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.loading import TableOptions, draft_site, load_table, read_site
@@ -90,15 +91,21 @@ def test_a_ward_of_extreme_patients_gets_predictions_with_notes(tmp_path: Path, 
 
 
 @pytest.mark.parametrize("code", [0, 999])
-def test_suspected_code_is_a_value_until_a_person_declares_it(tmp_path: Path, code: int) -> None:
+def test_suspected_code_stops_the_import_until_a_person_decides(tmp_path: Path, code: int) -> None:
     cells = [*range(200, 260), *[code] * 20]
     site, draft = draft_site(csv_of(tmp_path / "a.csv", chol=cells), TableOptions(target="y"))
     (question,) = site.check(draft.schema).findings
-    assert (question.answers, question.is_serious) == ((f'missing.chol = ["{code}"]',), False)
-    for mapping, value in (("", code), (question.answers[0], np.nan), ("missing.chol = []", code)):
+    missing, real = f'missing.chol = ["{code}"]', f'value.chol.{code} = "{code}"'
+    assert (question.answers, question.is_serious) == ((missing,), True)
+    with pytest.raises(DatasetError) as refusal:
+        load_table(site.table.path, TableOptions(schema=draft.schema))
+    assert f"write {missing} in the column mapping file, by default a.toml. Otherwise write {real}" in str(
+        refusal.value
+    )
+    for mapping, value in ((missing, np.nan), (real, code), ("missing.chol = []", code)):
         path, options = csv_of(tmp_path / "a.csv", mapping, chol=cells), TableOptions(schema=draft.schema)
         np.testing.assert_equal(load_table(path, options).data.exact[-1, 0], value)
-        assert len(read_site(path, options).check(draft.schema).findings) == (not mapping)
+        assert not any(one.is_serious for one in read_site(path, options).check(draft.schema).findings)
 
 
 def test_a_population_that_training_accepts_gets_one_remark_and_no_row_notes(tmp_path: Path) -> None:

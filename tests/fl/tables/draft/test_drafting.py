@@ -46,7 +46,7 @@ def test_a_draft_has_round_numbers_and_frequent_levels() -> None:
     )
     assert draft.left_out.keys() == {"patient_id", "name", "empty", "same"}
     assert Schema.from_document(tomllib.loads(draft.to_text())["schema"]) == draft.schema
-    assert checked(TABLE, draft.schema).fits
+    assert [one.column for one in checked(TABLE, draft.schema).findings if one.is_serious] == ["chol"]
 
 
 @given(st.lists(st.floats(-1e6, 1e6), min_size=6, max_size=40, unique=True))

@@ -120,3 +120,18 @@ def test_overlapping_merged_ranges_are_refused(tmp_path: Path, book: openpyxl.Wo
     book.save(path := tmp_path / "a.xlsx")
     with pytest.raises(DatasetError, match="merged ranges that overlap"):
         read_table(path)
+
+
+def test_hidden_rows_are_refused_except_for_prediction(tmp_path: Path, book: openpyxl.Workbook) -> None:
+    book.active.row_dimensions[9].hidden = True  # an empty row
+    book.save(path := tmp_path / "a.xlsx")
+    assert read_table(path).rows == 3
+    book.active.row_dimensions[3].hidden = True
+    book.save(path)
+    cells = '<table:table-cell office:value-type="float" office:value="1"/>' * 2
+    rows = (f'<table:table-row table:visibility="{state}">{cells}</table:table-row>' for state in ("visible", "filter"))
+
+    for filtered in (path, write_ods(tmp_path / "a.ods", "".join(rows))):
+        with pytest.raises(DatasetError, match="has 1 hidden or filtered row: show all rows"):
+            read_table(filtered)
+    assert read_table(path, Reading(for_prediction=True)).rows == 3

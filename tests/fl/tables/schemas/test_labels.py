@@ -99,7 +99,15 @@ SOURCES = [table, *WITHOUT_SCHEMA]
     ],
 )
 def test_labels_mean_the_same_in_every_source(tmp_path, source, classes, labels, expected):
+    if source is folders:  # a folder's name is never a missing value
+        labels = labels[: sum(expected.values())]
     assert source(tmp_path, labels * COPIES, classes) == {name: count * COPIES for name, count in expected.items()}
+
+
+def test_a_class_folder_called_null_is_a_class(tmp_path):
+    assert folders(tmp_path, ["crack", "null", "NA"] * COPIES, None) == dict.fromkeys(("crack", "null", "NA"), COPIES)
+    with pytest.raises(DatasetError, match="has a folder 'null', which is not one of the classes"):
+        list_images(tmp_path, ("crack", "NA"))
 
 
 @pytest.mark.parametrize("source", SOURCES)

@@ -2,9 +2,11 @@
 
 from pathlib import Path
 
+import pandas as pd
 import pytest
 
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.loaders.memory_units import find_frame_unit
 from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.loading import TableOptions, load_table
 from bflnode.fl.tables.schemas.persons import find_unit, hash_identifiers
@@ -72,3 +74,39 @@ def test_draft_counts_persons_for_levels_and_classes() -> None:
 def test_draft_omits_names_under_any_heading() -> None:
     table = table_of(wer=[f"Ada {letter}sh" for letter in "ABCDEFGHIJKL"] * 8, x=[0, 1] * 48, y=[0, 1] * 48)
     assert drafted(table, "y").left_out == {"wer": "looks like names or record numbers"}
+
+
+def visits(name: str, rows_each: int = 4) -> dict[str, list[object]]:
+    """400 rows of persons with a constant age and sex, and a varying pressure."""
+    persons = [row // rows_each for row in range(400)]
+    return {
+        name: [1000 + person for person in persons],
+        "age": [30 + person * 7 % 41 for person in persons],
+        "sex": ["FM"[person % 3 % 2] for person in persons],
+        "pressure": [100 + row * 13 % 83 for row in range(400)],
+    }
+
+
+@pytest.mark.parametrize(("name", "dropped"), [("RID", ""), ("chart", ""), ("hospital_number", "age")])
+def test_a_repeating_column_that_determines_others_needs_a_decision(name: str, dropped: str) -> None:
+    table = table_of(**{key: values for key, values in visits(name).items() if key != dropped})
+    with pytest.raises(DatasetError, match=f"'{name}' repeats, and its rows agree in .*sex.*: give --unit COLUMN"):
+        find_unit(table)
+    assert find_unit(table, [name]) == ""
+
+
+def test_copied_rows_and_a_code_with_its_label_or_ranges_are_no_sign_of_an_identifier() -> None:
+    columns = visits("code")
+    assert find_unit(table_of(code=columns["code"], age=columns["age"], sex=columns["sex"])) == ""
+    labels = [f"diagnosis {code}" for code in columns["code"]]
+    assert find_unit(table_of(code=columns["code"], label=labels, text=labels, pressure=columns["pressure"])) == ""
+    ranges = {f"by_{width}": [row // width for row in range(400)] for width in (40, 100)}
+    assert find_unit(table_of(code=columns["code"], pressure=columns["pressure"], **ranges)) == ""
+
+
+def test_a_guessed_unit_with_few_values_and_many_rows_each_needs_a_decision() -> None:
+    with pytest.raises(DatasetError, match=r"'subject_name' has only 10 values in 400 rows.*--unit none"):
+        find_unit(table_of(**visits("subject_name", 40)))
+    with pytest.raises(DatasetError, match=r'has only 10 values in 400 rows.*unit="none"'):
+        find_frame_unit([(pd.DataFrame(visits("subject_name", 40)), [0] * 400)])
+    assert find_unit(table_of(**visits("subject_name"))) == "subject_name"

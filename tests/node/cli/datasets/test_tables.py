@@ -96,7 +96,7 @@ def test_a_table_becomes_a_data_set_by_the_schema(schema: Path, tmp_path: Path) 
     read(*own)
     assert "the schema is missing" in complaint(run(*own, "--force", "--task", "patients"), 1)
     BlobStore(home.blobs).put(content)
-    read(*own, "--force", "--task", "patients")
+    read(*own, "--force", "--confirm", "records", "--task", "patients")
     assert load_shard(home.data_sets / "own.npz").schema == content
 
 

@@ -62,9 +62,20 @@ def test_the_flag_stores_the_answer_and_later_exports_ask_only_about_new_values(
     assert "75 % of the rows" in run(*add, "--accept-unlisted").stderr
 
     assert read("data", "mapping", "flights", *home)["lines"] == LINES
-    fewer = run("data", "add", "flights", flights(tmp_path, "ORD RDU", "july"), "--force", *home)
+    fewer = run(
+        "data", "add", "flights", flights(tmp_path, "ORD RDU", "july"), "--force", "--confirm", "records", *home
+    )
     assert (fewer.exit_code, "dest has" in fewer.stderr, "spelling" in fewer.stderr) == (0, False, False)
-    later = ("data", "add", "flights", flights(tmp_path, "ORD RDU MSP", "august"), "--force", *home)
+    later = (
+        "data",
+        "add",
+        "flights",
+        flights(tmp_path, "ORD RDU MSP", "august"),
+        "--force",
+        "--confirm",
+        "records",
+        *home,
+    )
     refusal = complaint(run(*later), 1)
     assert "has 1 value that the schema does not list, in 33 % of the rows: 'MSP'" in refusal
     assert len(refusal.replace(str(tmp_path), "")) < 700
@@ -143,7 +154,7 @@ def test_answers_extend_a_stored_mapping_without_a_file_that_would_replace_it(tm
     monkeypatch.setattr(unlisted_values, "has_terminal", lambda: True)
     path = flights(tmp_path, "ORD RDU Logan", "july")
 
-    done = run("data", "add", "flights", path, "--force", *home, typed="n\nBoston\nbos\n")
+    done = run("data", "add", "flights", path, "--force", "--confirm", "records", *home, typed="n\nBoston\nbos\n")
 
     assert (done.exit_code, "Boston is not one of the choices" in done.output) == (0, True), done.output
     assert read("data", "mapping", "flights", *home)["lines"] == [*LINES, 'value.dest.Logan = "BOS"']
@@ -226,7 +237,7 @@ def test_a_new_home_asks_and_keeps_the_answer(tmp_path, dictionary, monkeypatch,
     assert (done.exit_code, done.stderr.count("75 % of the rows")) == (0, 1), done.output
     assert read("data", "mapping", "shard", *home)["lines"] == LINES
     if command is not founding_with_others:  # such a home has no chain yet
-        read("data", "add", "shard", flights(tmp_path, "ORD RDU", "july"), "--force", *home)
+        read("data", "add", "shard", flights(tmp_path, "ORD RDU", "july"), "--force", "--confirm", "records", *home)
         assert read("data", "mapping", "shard", *home)["lines"] == LINES
 
 

@@ -273,7 +273,7 @@ def _mean_draws(loader: DataLoader[Any], count: int) -> NDArray[np.float64]:
         while epochs < MAX_TRIAL_EPOCHS and len(drawn) < TRIAL_DRAWS:
             drawn += chain.from_iterable(_trial_epoch(loader, is_whole=True))
             epochs += 1
-    return np.maximum(np.bincount(drawn, minlength=count), 1 / count) / epochs
+    return np.asarray(np.maximum(np.bincount(drawn, minlength=count), 1 / count) / epochs, np.float64)
 
 
 class _Keys(Dataset[Any]):

@@ -127,7 +127,7 @@ def _checksum(values: torch.Tensor) -> torch.Tensor:
     words = flat.view({1: torch.uint8, 2: torch.int16}.get(flat.element_size(), torch.int32))
     total = words.new_zeros((), dtype=torch.int64)
     scratch = total.new_empty(min(len(words), CHUNK_WORDS))  # on a CPU, page faults would take most of the time
-    for chunk in words.split(CHUNK_WORDS):
+    for chunk in torch.split(words, CHUNK_WORDS):
         products = scratch[: len(chunk)].copy_(chunk).mul_(_coefficients(chunk.device)[: len(chunk)])
         total = total * CHUNK_MULTIPLIER + products.sum()
     return total

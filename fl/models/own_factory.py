@@ -33,7 +33,7 @@ class ModelFactory:
         ties: its tensors that share memory.
     """
 
-    def __init__(self, builder: Callable[[], nn.Module]) -> None:
+    def __init__(self, builder: Callable[[], object]) -> None:
         self._builder = builder
         self._folder = Path.cwd()
         self.template = self.built(0)

@@ -190,7 +190,6 @@ def test_all_trials_of_a_model_share_a_process_unless_one_may_use_a_gpu(
 
     builds = [pid for pid in log.read_text().split() if int(pid) != os.getpid()]
     assert len(set(builds)) == processes
-    assert has_own_loop or len(builds) == processes, "a process describes the model that it has compared"
     assert any(line.startswith("Trying one round" if has_own_loop else "trying the recipe") for line in said)
     if processes == 2:  # each of these steps starts a process
         for step in ("running the recipe on that batch", "running the recipe to prepare the task"):

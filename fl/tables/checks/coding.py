@@ -137,8 +137,8 @@ class CodingCheck:
                 is_serious = are_many(rows, known) or self._recurs(own, strange)
         if not is_training:
             # A task may list fewer levels than a site's dictionary, so training may have had these values too. Without
-            # any known value the column is coded differently, unless a few rows all belong to `other`.
-            is_serious = not known and (rows >= FEWEST or not has_other)
+            # any known value the column is coded differently, unless a few rows or one value belong to `other`.
+            is_serious = not known and (not has_other or (rows >= FEWEST and len(strange) > 1))
         mapped = self._mapping.value.get(name, {})
         mistyped = [value for value in strange if value in mapped]  # mapped, but to no level
         if is_serious and not mistyped:

@@ -152,7 +152,7 @@ def _check_texts(table: Table, found: Translated, mapping: ColumnMapping, number
         line = mapping_line("value", name, "…", next(iter(texts)))
         text = f"has {counts_text(texts)}, which are not numbers: they count as missing. "
         text += f'Write {line} with a number, or with "" to confirm this'
-        is_serious = not table.reading.for_prediction and are_many(sum(found.strange.values()), numbers)
+        is_serious = not numbers if table.reading.for_prediction else are_many(sum(found.strange.values()), numbers)
         yield Finding(name, text, is_serious=is_serious)
     elif not numbers:
         yield Finding(name, "is empty here, and counts as missing in all rows")

@@ -189,7 +189,7 @@ def test_the_sites_mapping_applies_to_inputs_and_labels(patients, caplog):
 def test_the_warning_on_omitted_cells_is_given_once_whatever_the_rows(patients, caplog):
     frame, model = pd.read_csv(patients), bflnode.load_model(model_file(column_mapping=f"{NOTE}missing.age = [999]"))
 
-    for rows in (frame[:2], frame[:1].assign(stage=7), frame[:2]):
+    for rows in (frame[:2], frame[:2].assign(stage=[7, 1]), frame[:2]):
         model.predict_proba(rows)
 
     assert (caplog.text.count("column mapping omits"), "row 1:" in caplog.text) == (1, True)
@@ -210,7 +210,8 @@ def test_levels_that_a_task_has_left_out_are_read_as_in_training(rest, fate, tmp
     for given in path, frame:
         np.testing.assert_array_equal(model.read(given), trained)
     assert f"row 3: dest 'CAK' counts as {fate}" in caplog.text
-    np.testing.assert_array_equal(model.read(frame[2::3]), trained[2::3])
+    if rest:  # without `other`, a column that has no known value is refused
+        np.testing.assert_array_equal(model.read(frame[2::3]), trained[2::3])
 
 
 def test_a_tables_warnings_are_not_repeated_by_the_next_call(caplog):

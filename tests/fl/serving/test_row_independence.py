@@ -157,10 +157,11 @@ def test_a_column_with_only_other_words_for_its_levels_is_refused_until_they_are
             ["alert", "", "drowsy", "alert"],
             {"alert": "F", "drowsy": "D"},
         ),
-        (CategoryColumn(name="x", levels=("F", "D", "other")), ["alert"] * 3, {"alert": "F"}),
+        (CategoryColumn(name="x", levels=("F", "D", "other")), ["alert", "sleepy"] * 2, {"alert": "F", "sleepy": "D"}),
         (CategoryColumn(name="x", levels=("F", "M")), ["male"], {"male": "M"}),
         (CategoryColumn(name="x", levels=("F", "M", "other")), ["male"], {"male": "M"}),
         (CategoryColumn(name="x", levels=("F", "M")), ["d"], {"d": ""}),
+        (NumberColumn(name="x", scale=10), ["high", "low"], {"high": "9", "low": "1"}),
     ],
 )
 def test_a_column_without_any_known_value_is_refused_until_it_is_mapped(column, cells, meant, version, tmp_path):
@@ -194,7 +195,8 @@ def test_a_notation_that_only_other_rows_show_gets_a_warning_whose_line_fixes_it
     assert read(cells[:1]).remarks or read(cells[:1]).table.notes
 
     (tmp_path / "new.toml").write_text(line)
-    assert [read([cell]).inputs.item() for cell in cells] == whole.inputs.ravel().tolist()
+    known = cells[-1:] if "suffix" in line else []  # alone, a cell with another unit is refused
+    assert [read([cell, *known]).inputs[0].item() for cell in cells] == whole.inputs.ravel().tolist()
     assert "in every batch" not in str(read(cells).remarks)
 
 

@@ -9,7 +9,7 @@ from bflnode.fl.data.folder_dataset import folder_fault
 from bflnode.fl.data.manifest import FIRST_VERSION
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.encoders import load_encoder
-from bflnode.fl.recipes.folder import recipe_digest
+from bflnode.fl.recipes.folder import stored_digest
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.tables.schemas.labels import doubtful_classes
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
@@ -130,7 +130,7 @@ def _recipe_faults(recipes: RecipeStore, datasets: tuple[str, ...]) -> Iterator[
     try:
         for approval in recipes.approvals():
             recipe = f"recipe {approval.name} ({approval.digest[:12]})"
-            if recipe_digest(recipes.place(approval.architecture_id) / "code") != approval.digest:
+            if stored_digest(recipes.place(approval.architecture_id) / "code") != approval.digest:
                 yield DataFault("recipe", f"{recipe} was changed after its approval, and will not run", add_again)
             if approval.python and shutil.which(approval.python) is None:
                 yield DataFault("recipe", f"{recipe} lacks its interpreter {approval.python}", add_again)

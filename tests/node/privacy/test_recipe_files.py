@@ -9,6 +9,7 @@ from bflnode.fl.recipes.carried_code import carried_files, packed_code
 from bflnode.fl.recipes.folder import recipe_digest, stored_digest, stored_files
 from bflnode.fl.recipes.in_process import imported_recipe
 from bflnode.fl.recipes.installation import RecipeError
+from bflnode.node.diagnosis.data_faults import data_faults
 from tests.fl.recipes.tiny import tiny_recipe, write_files
 from tests.node.command_line import complaint, run
 
@@ -49,6 +50,7 @@ def test_a_recipe_of_an_earlier_release_stays_whole_and_is_never_embedded(site):
     copy = site.folder / add(site, folder, "--hash", old[:12])["folder"]
     assert add(site, copy)["digest"] == old
     assert [(one["digest"], one["is_intact"]) for one in site.command("recipe", "list")] == [(old, True)]
+    assert [fault for fault in data_faults(site.home) if fault.kind == "recipe"] == []
     with pytest.raises(RecipeError, match=r"may hold data \(data/data.npz\).*--no-code"):
         packed_code(copy, old)
 

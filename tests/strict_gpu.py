@@ -16,6 +16,7 @@ from torch.overrides import TorchFunctionMode
 NAME = "Simulated GPU"
 
 _PROPERTIES = {"device": torch.device("cuda", 0), "is_cuda": True, "is_cpu": False}
+_DOWNLOADS = {"numpy", "item", "tolist", "equal", "__bool__", "__float__", "__int__"}
 _MAY_MIX = {"copy_", "__set__", "_has_compatible_shallow_copy_type", "view_as", "expand_as"}
 _TAKE_NO_CPU_SCALAR = {"stack", "hstack", "vstack"}
 _MAY_HAVE_CPU_INDICES = {"__getitem__", "__setitem__", "_pack_padded_sequence"}
@@ -25,13 +26,14 @@ class StrictGpu(TorchFunctionMode):
     """Calls `on_use` before a tensor is created on the GPU or moved there.
 
     Attributes:
-        counts: of `backward` passes, `uploads`, `pinned uploads` and `empty_cache`.
+        counts: of `backward` passes, `uploads`, `pinned uploads`, `downloads` and `empty_cache`.
+        free_bytes: what it reports as its free memory.
         peak_bytes: the most memory that uploaded tensors have held at once.
     """
 
     def __init__(self, on_use=lambda **_: None):
         super().__init__()
-        self.counts, self.peak_bytes = Counter(), 0
+        self.counts, self.peak_bytes, self.free_bytes = Counter(), 0, 2**33
         self._on_use, self._uploaded = on_use, weakref.WeakSet()
 
     @property
@@ -48,6 +50,7 @@ class StrictGpu(TorchFunctionMode):
             "cuda.is_initialized": lambda: self.counts["uses"] > 0,
             "cuda.get_device_name": lambda *_: NAME,
             "cuda.empty_cache": lambda: self.counts.update(["empty_cache"]),
+            "cuda.mem_get_info": lambda *_: (self.free_bytes, self.free_bytes),
             "cuda.manual_seed_all": lambda _: None,
             "cuda.is_current_stream_capturing": lambda: False,
             "backends.cudnn.is_acceptable": lambda _: False,  # these three lead to the real driver
@@ -75,6 +78,7 @@ class StrictGpu(TorchFunctionMode):
     def _compute(self, name, function, args, options):
         operands = list(_tensors([args, list(options.values())]))
         uses_gpu, device = any(map(_on_gpu, operands)), options.get("device")
+        self.counts["downloads"] += uses_gpu and name in _DOWNLOADS
         if uses_gpu and name in ("numpy", "__array__"):
             if not options.get("force"):
                 raise TypeError("can't convert cuda:0 device type tensor to numpy")
@@ -108,6 +112,7 @@ class StrictGpu(TorchFunctionMode):
         result = tensor.to(*targets, **options)
         if goes_to_gpu != was_on_gpu:
             result = result.clone()
+        self.counts["downloads"] += was_on_gpu and not goes_to_gpu
         if goes_to_gpu and not was_on_gpu:
             self._use(is_test=False)
             is_pinned = hasattr(tensor.untyped_storage(), "is_page_locked") and options.get("non_blocking")

@@ -10,7 +10,7 @@ import pytest
 from benchmarks import baselines, evidence_tables, result_tables, served_model
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.simulation.population import load_data
-from bflnode.fl.train import fitting, personalisation, settings
+from bflnode.fl.train import eager, fitting, personalisation, sampling, settings
 
 
 @pytest.mark.slow
@@ -21,13 +21,13 @@ def test_every_method_takes_the_steps_and_image_shifts_of_the_default(method, mo
     small, large, test = map(images.take, np.split(np.arange(40), [10, 30]))
     steps, shifts, sizes = Counter(), Counter(), []
 
-    def spy(name, record):
-        original = getattr(fitting, name)
-        monkeypatch.setattr(fitting, name, lambda *arguments: record(arguments[0]) or original(*arguments))
+    def spy(owner, name, record):
+        original = getattr(owner, name)
+        monkeypatch.setattr(owner, name, lambda *arguments: record(arguments[0]) or original(*arguments))
 
-    spy("_fit_alone", lambda fit: sizes.append(len(fit.data)))
-    spy("_step", lambda _: steps.update(sizes[-1:]))
-    spy("shift_images", lambda _: shifts.update(sizes[-1:]))
+    spy(fitting, "_train_alone", lambda fit: sizes.append(len(fit.data)))
+    spy(eager, "step", lambda _: steps.update(sizes[-1:]))
+    spy(sampling.RandomShifts, "__call__", lambda _: shifts.update(sizes[-1:]))
     options = {"architecture": "cnn", "rounds": 2, "training": {"batch_size": 4, "learning_rate": 0.003}}
 
     found = baselines.train_and_predict([Shard(small, test), Shard(large, test)], method, 1, options)

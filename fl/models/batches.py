@@ -7,7 +7,7 @@ settings come from `devices.current_batching`. Importing this imports torch.
 import copy
 import dataclasses
 from collections import UserDict
-from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, Sequence, Sized
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, MutableMapping, Sequence, Sized
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, TypeAlias, cast
@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from torch.nn.utils.rnn import PackedSequence
 
 from bflnode.fl.data.sample_trees import is_graph
-from bflnode.fl.data.samples import LabelledData, as_float
+from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.support.devices import current_batching
 from bflnode.fl.support.loader_workers import read_by_workers
 
@@ -30,9 +30,12 @@ Indices: TypeAlias = NDArray[np.int64] | slice
 MAX_KEPT_BYTES = 2**28
 """The decoded batches of a `RepeatedPass`: 445 colour images of 224 x 224 pixels."""
 
+MAX_RESIDENT_SHARE = 1 / 8
+"""The share of a GPU's free memory that training samples may take. The rest is left for activations."""
+
 
 def load_batches(
-    samples: Any, order: Iterable[Indices], device: torch.device, augment: Callable[[Tree], Tree] | None = None
+    samples: Any, order: Iterable[Indices], device: torch.device, on_read: Callable[[Tree], Tree] | None = None
 ) -> Iterator[Tree]:
     """The batches of a pass, on the device.
 
@@ -41,14 +44,79 @@ def load_batches(
             are one NumPy array go through `as_tensor`; all others keep their types. Loader workers read all but arrays.
         order: the indices of each batch. Workers start once per call and read ahead, so give all epochs at once.
         device: of the model.
-        augment: changes each batch on the CPU, in this process and in order.
+        on_read: gets each batch of a user's `Dataset` on the CPU, in this process and in order, and returns it.
     """
+    if not is_lazy(samples):
+        arrays = _arrays(samples)
+        for indices in order:
+            batch = _streamed(arrays, device, indices)
+            yield batch if isinstance(samples, LabelledData) else batch[0]
+        return
     read, workers = partial(read_batch, samples), current_batching().loader_workers
-    pins = device.type == "cuda" and torch.cuda.device_count() > 0
-    uses_workers = workers and is_lazy(samples) and not (isinstance(order, Sized) and len(order) < 2)
-    batches = read_by_workers(read, order, workers, pins=pins) if uses_workers else map(read, order)
-    for batch in batches if augment is None else map(augment, batches):
-        yield to_device(map_tensors(_pinned, batch) if pins else batch, device)
+    uses_workers = workers and not (isinstance(order, Sized) and len(order) < 2)
+    batches = read_by_workers(read, order, workers, pins=_pins(device)) if uses_workers else map(read, order)
+    for batch in batches if on_read is None else map(on_read, batches):
+        yield to_device(map_tensors(_pinned, batch) if _pins(device) else batch, device)
+
+
+def training_batches(
+    data: LabelledData, order: Iterable[NDArray[np.int64]], device: torch.device
+) -> Generator[Tree, None, None]:
+    """`load_batches` for several epochs, which selects samples on the device if they are arrays that fit there."""
+    if is_lazy(data):
+        yield from load_batches(data, order, device)
+    else:
+        yield from map(sample_selector(_arrays(data), device), order)
+
+
+def sample_selector(
+    arrays: Sequence[NDArray[Any]], device: torch.device
+) -> Callable[[NDArray[np.int64]], tuple[torch.Tensor, ...]]:
+    """Make a function that takes indices of any shape, and gives those samples of (inputs, targets) on the device.
+
+    The arrays go to a GPU once, with pixels as bytes. If they are too large for it, each batch is uploaded instead.
+    """
+    size_bytes = sum(array.nbytes for array in arrays)
+    if device.type == "cpu" or size_bytes > MAX_RESIDENT_SHARE * torch.cuda.mem_get_info(device)[0]:
+        return partial(_streamed, arrays, device)
+    resident = [torch.tensor(np.ascontiguousarray(array), device=device) for array in arrays]
+
+    def select(indices: NDArray[np.int64]) -> tuple[torch.Tensor, ...]:
+        chosen = upload(indices.ravel(), device)
+        inputs, *targets = (tensor.index_select(0, chosen).unflatten(0, indices.shape) for tensor in resident)
+        return _scaled(inputs), *targets
+
+    return select
+
+
+def upload(array: NDArray[Any], device: torch.device) -> torch.Tensor:
+    """A writable array as a tensor on the device, without waiting for the device. On the CPU, they share memory."""
+    tensor = torch.from_numpy(array)
+    return _pinned(tensor).to(device, non_blocking=True) if _pins(device) else tensor.to(device)
+
+
+def _arrays(samples: Any) -> tuple[NDArray[Any], ...]:
+    """The inputs of samples that are not lazy, followed by their targets if they have any."""
+    if not isinstance(samples, LabelledData):
+        return (samples,)
+    return samples.inputs, samples.labels if samples.targets is None else samples.targets
+
+
+def _streamed(arrays: Sequence[NDArray[Any]], device: torch.device, indices: Indices) -> tuple[torch.Tensor, ...]:
+    """Copy a batch of `_arrays` to the device. Pixels travel as bytes, which are a quarter of their floats."""
+    inputs, *targets = (upload(np.require(array[indices], requirements="COWE"), device) for array in arrays)
+    return _scaled(inputs), *targets
+
+
+def _scaled(inputs: torch.Tensor) -> torch.Tensor:
+    """`as_tensor` for inputs on any device."""
+    if inputs.dtype == torch.uint8:
+        return inputs.float().div_(255)
+    return inputs if inputs.dtype == torch.int64 else inputs.float()
+
+
+def _pins(device: torch.device) -> bool:
+    return device.type == "cuda" and torch.cuda.device_count() > 0
 
 
 def read_batch(samples: Any, indices: Indices) -> Tree:
@@ -167,9 +235,8 @@ def full_precision(tensor: torch.Tensor) -> torch.Tensor:
 
 
 def as_tensor(inputs: NDArray[Any]) -> torch.Tensor:
-    """A copy of inputs as a model takes them: `as_float`, but int64 values, such as token ids, stay."""
-    copied = inputs.copy()  # before the conversion, which makes pixels four times as large
-    return torch.from_numpy(copied if copied.dtype == np.int64 else as_float(copied))
+    """Copy inputs as a model takes them: `samples.as_float`, but int64 values, such as token ids, stay."""
+    return _scaled(torch.from_numpy(inputs.copy()))
 
 
 def _size_bytes(tree: Tree) -> int:

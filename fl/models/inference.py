@@ -26,6 +26,9 @@ from .networks import Classifier
 INFERENCE_BATCH = 256
 """Samples in one forward pass. Results differ in the last bits between batch sizes, so it is the same everywhere."""
 
+MAX_DEVICE_OUTPUTS = 2**24
+"""The output values that wait on a GPU before they are copied to the host, which has to wait for that: 64 MiB."""
+
 SURELY_FINITE = 2.0**100
 """What adds up to less by magnitude is finite in any order, with room for what a kernel pools or scales in between.
 
@@ -202,11 +205,16 @@ def forward_batches(module: nn.Module, layer: nn.Module, batches: Iterable[Tree]
     """`forward_in_batches` for batches that are on the module's device."""
     device = next(module.parameters()).device
     module.eval()
-    results = []
+    on_host: list[torch.Tensor] = []
+    on_device: list[torch.Tensor] = []
     with torch.no_grad():  # a user's model may cache tensors, and those of `inference_mode` would break training
         for batch in batches:
+            if on_device and device.type != "cpu" and len(on_device) * on_device[0].numel() > MAX_DEVICE_OUTPUTS:
+                on_host.append(torch.cat(on_device).cpu())
+                on_device.clear()
             with mixed_precision(device):
                 output = layer(batch)
             # A view, such as the first token's embedding, would keep the whole activation in memory.
-            results.append(full_precision(output).to("cpu", copy=True))
-        return torch.cat(results).numpy()
+            on_device.append(full_precision(output).clone())
+        last = torch.cat(on_device).cpu()
+        return (torch.cat([*on_host, last]) if on_host else last).numpy()

@@ -259,9 +259,25 @@ def _template(architecture: Dimensions) -> Classifier:
     return classifier
 
 
+def has_hooks(module: nn.Module) -> bool:
+    """Whether a layer or parameter has a hook or a replaced `forward`, which only PyTorch's eager mode would run."""
+    for layer in module.modules():
+        if layer._forward_hooks or layer._forward_pre_hooks or layer._backward_hooks or layer._backward_pre_hooks:
+            return True
+        if "forward" in vars(layer):
+            return True
+        for tensor in layer._parameters.values():
+            if tensor is not None and (tensor._backward_hooks or tensor._post_accumulate_grad_hooks):
+                return True
+    return False
+
+
 def get_tensors(module: nn.Module) -> dict[str, Tensor]:
     """Copies of all tensors of a module, by name."""
-    return {name: tensor.numpy(force=True).copy() for name, tensor in module.state_dict(keep_vars=True).items()}
+    return {
+        name: tensor.detach().to("cpu", copy=True, memory_format=torch.contiguous_format).numpy()
+        for name, tensor in module.state_dict(keep_vars=True).items()
+    }
 
 
 def is_finite(tensor: torch.Tensor) -> bool:

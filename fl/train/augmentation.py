@@ -1,9 +1,6 @@
-"""Data augmentation by random image shifts, and the rule that turns it on. No torch."""
+"""The rule that turns data augmentation on; `sampling.RandomShifts` does it. No torch."""
 
 from math import ceil
-
-import numpy as np
-from numpy.typing import NDArray
 
 from bflnode.fl.models.architectures import DENSE, OWN, Architecture
 
@@ -25,14 +22,3 @@ def uses_shifts(mode: str, architecture: Architecture, samples: int, epochs: int
     is_large_enough = min(architecture.input_shape[1:]) >= SIDE_PER_PIXEL
     steps = epochs * ceil(samples / batch_size)
     return architecture.name not in DENSE and is_large_enough and steps >= MIN_STEPS
-
-
-def shift_images(images: NDArray[np.float32], random: np.random.Generator) -> NDArray[np.float32]:
-    """Translate each image of (batch, channels, height, width) by its own random offset, repeating the edge pixels."""
-    height, width = images.shape[2:]
-    margin = max(1, min(height, width) // SIDE_PER_PIXEL)
-    padded = np.pad(images, ((0, 0), (0, 0), (margin, margin), (margin, margin)), mode="edge")
-    crops = np.lib.stride_tricks.sliding_window_view(padded, images.shape[1:], axis=(1, 2, 3))
-    tops, lefts = random.integers(2 * margin + 1, size=(2, len(images)))
-    shifted: NDArray[np.float32] = crops[np.arange(len(images)), 0, tops, lefts]
-    return shifted

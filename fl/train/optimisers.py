@@ -10,9 +10,12 @@ Importing this imports torch.
 
 from collections.abc import Sequence
 from itertools import compress
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import torch
+
+if TYPE_CHECKING:
+    from .fitting import TrainingConfig
 
 FIRST_DECAY = 0.9
 """Adam's beta 1, as recommended by Kingma and Ba (2015), algorithm 1."""
@@ -106,6 +109,11 @@ class GradientDescent(_Optimiser):
         parameters, gradients = _moved(self._parameters)
         if parameters:
             torch._foreach_add_(parameters, gradients, alpha=-self._learning_rate)
+
+
+def new_optimiser(parameters: Sequence[torch.Tensor], config: "TrainingConfig") -> Optimiser:
+    """Make the optimiser that the settings name."""
+    return {"adam": Adam, "sgd": GradientDescent}[config.optimiser](parameters, config.learning_rate)
 
 
 def _in_memory_order(tensors: list[torch.Tensor], parameters: Sequence[torch.Tensor]) -> list[torch.Tensor]:

@@ -2,7 +2,7 @@
 
 A small model takes microseconds to compute and ten times that to start its kernels, so a stack of twenty trains in a
 fraction of the time of one after the other. What one learns depends on the others in last bits alone. Batches,
-epochs and losses are `fitting`'s business. Importing this imports torch.
+epochs and losses are in `stacked_training`. Importing this imports torch.
 """
 
 from collections.abc import Sequence
@@ -16,8 +16,8 @@ from bflnode.fl.models.networks import Classifier, MlpRepresentation
 
 from .prior import WithPrior
 
-LEAST = -1e30
-"""Of a label prior in a stack, for minus infinity: a class that nobody has is as impossible, and 0 times this is 0."""
+MASKED_LOG_PRIOR = -1e30
+"""Replaces minus infinity in a label prior: the class stays impossible, and 0 times this is 0."""
 
 
 class Stack:
@@ -25,7 +25,7 @@ class Stack:
 
     Attributes:
         parameters: one tensor (models, …) for each parameter of a classifier, in the order of its `parameters()`:
-            weight and bias of each layer. They get gradients from `descend`.
+            weight and bias of each layer. They get gradients from `backward`.
     """
 
     def __init__(self, parameters: tuple[torch.Tensor, ...], log_priors: torch.Tensor | None) -> None:
@@ -46,7 +46,7 @@ class Stack:
                 return cls(stacked, None)
             none = torch.zeros_like(stacked[-1][0])
             log_priors = [module.log_prior if isinstance(module, WithPrior) else none for module in modules]
-            return cls(stacked, torch.stack(log_priors)[..., None].clamp_(min=LEAST))
+            return cls(stacked, torch.stack(log_priors)[..., None].clamp_(min=MASKED_LOG_PRIOR))
 
     def first(self, models: int) -> Self:
         """The first models alone, in the same memory."""
@@ -58,7 +58,9 @@ class Stack:
         """Give modules the weights that their models in the stack have; returns which of them had others."""
         old = [dense_parameters(module) or () for module in modules]
         new = list(zip(*(own.unbind() for own in self.parameters), strict=True))
-        is_changed = [not all(map(torch.equal, *pair)) for pair in zip(old, new, strict=True)]
+        before = self.of(modules).parameters
+        differences = [(ours != theirs).flatten(1).any(1) for ours, theirs in zip(self.parameters, before, strict=True)]
+        is_changed: list[bool] = torch.stack(differences).any(0).tolist()
         torch._foreach_copy_([*chain.from_iterable(old)], [*chain.from_iterable(new)])
         return is_changed
 
@@ -79,33 +81,33 @@ class Stack:
         logits = torch.baddbmm(bias[..., None], weight, codes.mT)
         return logits if self._log_priors is None else logits.add_(self._log_priors)
 
-    def smoothed(self, slopes: torch.Tensor, smoothing: float) -> torch.Tensor:
-        """The `slopes` (…, models, classes, batch) of labels that are smoothed towards each model's label prior."""
+    def smoothed(self, gradients: torch.Tensor, smoothing: float) -> torch.Tensor:
+        """Apply label smoothing towards each model's label prior to `loss_gradients` (…, models, classes, batch)."""
         assert self._log_priors is not None, "only models with a prior are smoothed"
-        return slopes.lerp(slopes.sum(-2, keepdim=True) * self._log_priors.exp(), smoothing)
+        return gradients.lerp(gradients.sum(-2, keepdim=True) * self._log_priors.exp(), smoothing)
 
-    def descend(self, inputs: torch.Tensor, slopes: torch.Tensor) -> torch.Tensor:
+    def backward(self, inputs: torch.Tensor, gradients: torch.Tensor) -> torch.Tensor:
         """Set the parameters' gradients of each model's mean cross entropy, for one step.
 
         Args:
             inputs: (models, batch, numbers).
-            slopes: (models, classes, batch), see `slopes`.
+            gradients: (models, classes, batch), see `loss_gradients`.
 
         Returns:
             The mean cross entropy of each model, in nats.
         """
         codes = self._codes(inputs)
-        said = torch.log_softmax(self._logits(codes), 1)
-        back = torch._log_softmax_backward_data(slopes, said, 1, said.dtype)
+        log_probabilities = torch.log_softmax(self._logits(codes), 1)
+        back = torch._log_softmax_backward_data(gradients, log_probabilities, 1, log_probabilities.dtype)
         *_, weight, bias = self.parameters
         weight.grad, bias.grad = torch.bmm(back, codes), back.sum(2)
         if codes is not inputs:
             back = torch.ops.aten.threshold_backward.default(torch.bmm(back.mT, weight), codes, 0)
             weight, bias, *_ = self.parameters
             weight.grad, bias.grad = torch.bmm(back.mT, inputs), back.sum(1)
-        return said.mul_(slopes).sum((1, 2))
+        return log_probabilities.mul_(gradients).sum((1, 2))
 
-    def pull(self, anchors: Self, strength: float) -> torch.Tensor:
+    def add_proximal_term(self, anchors: Self, strength: float) -> torch.Tensor:
         """Add the gradients of `strength / 2` times each model's squared distance from its anchor.
 
         Args:
@@ -115,33 +117,33 @@ class Stack:
         Returns:
             What was added to the objective (models,).
         """
-        pulls = torch.zeros(len(self), device=self.parameters[0].device)
+        penalties = torch.zeros(len(self), device=self.parameters[0].device)
         for own, anchor in zip(self.parameters, anchors.parameters, strict=True):
             gap = own - anchor[: len(own)]
-            assert own.grad is not None, "`descend` comes first"
+            assert own.grad is not None, "`backward` comes first"
             own.grad.add_(gap, alpha=strength)
-            pulls += gap.square_().flatten(1).sum(1)
-        return pulls * (strength / 2)
+            penalties += gap.square_().flatten(1).sum(1)
+        return penalties * (strength / 2)
 
 
-def slopes(labels: torch.Tensor, is_sample: torch.Tensor, classes: int, doubt: float) -> torch.Tensor:
-    """By how much the mean cross entropy of a batch falls with the logarithm of what a model says of each class.
+def loss_gradients(labels: torch.Tensor, is_sample: torch.Tensor, classes: int, smoothing: float) -> torch.Tensor:
+    """The gradient of a batch's mean cross entropy with respect to the log probabilities.
 
-    Times these logarithms, they add up to it.
+    The loss is linear in them, so it is the sum of their products with this gradient.
 
     Args:
         labels: (…, batch).
-        is_sample: (…, batch), False for what only fills up a batch.
+        is_sample: (…, batch), False for padding.
         classes: how many there are.
-        doubt: share of a label that goes to all classes alike.
+        smoothing: the label smoothing towards all classes.
 
     Returns:
         (…, classes, batch), 0 or less.
     """
     shares = (is_sample / is_sample.sum(-1, keepdim=True)).neg_()[..., None, :]
-    of_all = (shares * (doubt / classes)).expand(*labels.shape[:-1], classes, -1)
+    of_all = (shares * (smoothing / classes)).expand(*labels.shape[:-1], classes, -1)
     return of_all.clone(memory_format=torch.contiguous_format).scatter_add_(
-        -2, labels[..., None, :], shares * (1 - doubt)
+        -2, labels[..., None, :], shares * (1 - smoothing)
     )
 
 

@@ -8,12 +8,12 @@ import torch
 from torch import nn
 from torch.func import functional_call, grad
 
-from bflnode.fl.data.samples import LabelledData, numbered_classes
+from bflnode.fl.data.samples import LabelledData, as_float, numbered_classes
 from bflnode.fl.models import networks
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.convolution import skipping_padding
 from bflnode.fl.models.networks import laid_out_for_training
-from bflnode.fl.train import fitting
+from bflnode.fl.train import fitting, objectives
 from bflnode.fl.train.prior import with_prior
 
 
@@ -144,7 +144,7 @@ def test_fit_skips_padding_and_takes_the_steps_of_torchs_adam(is_proximal):
     ours, theirs, anchor = (resnet(shape).double() for _ in range(3))
     for module in (ours, theirs):
         module.register_forward_pre_hook(lambda _, given: (given[0].double(),))
-    objective, seen = fitting.ProximalObjective(anchor, 1.0) if is_proximal else fitting.cross_entropy, []
+    objective, seen = objectives.ProximalObjective(anchor, 1.0) if is_proximal else objectives.cross_entropy, []
 
     config = fitting.TrainingConfig(epochs=2)
     fitting.fit(ours, data, config, objective, on_progress=lambda *_: seen.append(len(skipping(ours))))
@@ -152,7 +152,7 @@ def test_fit_skips_padding_and_takes_the_steps_of_torchs_adam(is_proximal):
     adam = torch.optim.Adam(theirs.parameters(), fused=True)
     for _ in range(config.epochs):
         adam.zero_grad()
-        objective(theirs, torch.from_numpy(fitting.as_float(data.inputs)), torch.from_numpy(data.labels)).backward()
+        objective(theirs, torch.from_numpy(as_float(data.inputs)), torch.from_numpy(data.labels)).backward()
         adam.step()
     assert seen == [14, 14]
     assert skipping(ours) == skipping(anchor) == []

@@ -15,12 +15,13 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.networks import get_tensors, load_classifier
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train import personalisation
-from bflnode.fl.train.augmentation import shift_images, uses_shifts
+from bflnode.fl.train.augmentation import uses_shifts
 from bflnode.fl.train.clipping import LARGEST_RECEIVED
 from bflnode.fl.train.fitting import Fit, SmoothedCrossEntropy, TrainingConfig, TrainingError, fit, fit_all
 from bflnode.fl.train.local import measure
 from bflnode.fl.train.personalisation import MovingAverage, personalise
 from bflnode.fl.train.prior import with_prior
+from bflnode.fl.train.sampling import RandomShifts
 
 CONFIG = TrainingConfig(epochs=2, batch_size=16, optimiser="sgd", learning_rate=0.1, device="cpu")
 LINEAR = architecture("linear/1x1x30/3")
@@ -79,7 +80,7 @@ def test_smoothing_is_torchs_cross_entropy_with_soft_targets_alone_and_in_a_stac
 
 def test_images_get_every_shift_up_to_a_sixteenth_of_their_shorter_side():
     image = np.random.default_rng(0).random((2, 32, 48), np.float32)
-    found = shift_images(np.stack([image] * 300), np.random.default_rng(0))
+    found = RandomShifts(32, 48, 0, torch.device("cpu"))(torch.from_numpy(np.stack([image] * 300)), [100, 200]).numpy()
     expected = (shift(image, (0, y, x), order=0, mode="nearest") for y in range(-2, 3) for x in range(-2, 3))
     assert {one.tobytes() for one in found} == {one.tobytes() for one in expected}
 

@@ -13,6 +13,8 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import MAX_TARGET, Inputs, LabelledData, Labels, Shard, as_float, numbered_classes
 from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.support.cores import usable_cores
+from bflnode.fl.support.threads import GROUP_ELEMENTS, MAX_THREADS, ordered_map
 from bflnode.fl.tensors.arithmetic import rounded
 from bflnode.fl.tensors.weights import (
     DType,
@@ -49,6 +51,9 @@ What a forward pass rounds is a few of them. Similarities of trained models move
 
 PERTURBATIONS = 3
 """How often: in a code of 32 dimensions a similarity that is noise stays where it was once in 500 times each."""
+
+MODELS_PER_THREAD = 3
+"""The fewest models for which another thread computes prototypes, since it needs memory for one more module."""
 
 MAX_SAMPLES = 4096
 """Samples in a file from a stranger; a probe set has some hundreds."""
@@ -123,7 +128,7 @@ def own_probe(shard: Shard, seed: bytes, psi: int) -> LabelledData:
 def prototypes(architecture: Architecture, models: Sequence[bytes | memoryview], inputs: Inputs) -> Prototypes:
     """The prototype of each model: the mean of its representations of the same inputs (eq. 1).
 
-    One forward pass a model over all inputs in the order given, on the CPU with one thread; the mean is taken
+    One forward pass a model over all inputs in the order given, each on one thread of the CPU; the mean is taken
     in float64, sample after sample.
 
     Args:
@@ -143,10 +148,17 @@ def prototypes(architecture: Architecture, models: Sequence[bytes | memoryview],
     from bflnode.fl.models.inference import repeatable_torch, representations
 
     result = np.zeros((len(models), architecture.code_length), dtype=np.float64)
-    with repeatable_torch(threads=1):
-        for client, classifier in enumerate(architecture.load_in_turn(models)):
+
+    def add_rows(clients: range) -> None:
+        classifiers = architecture.load_in_turn(models[client] for client in clients)
+        for client, classifier in zip(clients, classifiers, strict=True):
             # Across the rows of a C-ordered array, NumPy adds one row after the other, and not pairwise.
             result[client] += representations(classifier, inputs).astype(np.float64, order="C").sum(axis=0)
+
+    per_thread = max(MODELS_PER_THREAD, GROUP_ELEMENTS // architecture.table.elements)
+    threads = max(1, min(usable_cores(), MAX_THREADS, len(models) // per_thread))
+    with repeatable_torch(threads=1):
+        list(ordered_map(add_rows, [range(first, len(models), threads) for first in range(threads)]))
     return result / len(inputs)
 
 

@@ -53,7 +53,8 @@ def load_batches(
             yield batch if isinstance(samples, LabelledData) else batch[0]
         return
     read, workers = partial(read_batch, samples), current_batching().loader_workers
-    uses_workers = workers and not (isinstance(order, Sized) and len(order) < 2)
+    is_indexed = getattr(getattr(samples, "inputs", samples), "columns", None) is not None
+    uses_workers = workers and not is_indexed and not (isinstance(order, Sized) and len(order) < 2)
     batches = read_by_workers(read, order, workers, pins=_pins(device)) if uses_workers else map(read, order)
     for batch in batches if on_read is None else map(on_read, batches):
         yield to_device(map_tensors(_pinned, batch) if _pins(device) else batch, device)
@@ -63,10 +64,12 @@ def training_batches(
     data: LabelledData, order: Iterable[NDArray[np.int64]], device: torch.device
 ) -> Generator[Tree, None, None]:
     """`load_batches` for several epochs, which selects samples on the device if they are arrays that fit there."""
-    if is_lazy(data):
-        yield from load_batches(data, order, device)
-    else:
+    if not is_lazy(data):
         yield from map(sample_selector(_arrays(data), device), order)
+    elif device.type != "cpu" and (arrays := _dataset_arrays(data, device)):
+        yield from map(sample_selector(arrays, device), order)
+    else:
+        yield from load_batches(data, order, device)
 
 
 def sample_selector(
@@ -76,8 +79,7 @@ def sample_selector(
 
     The arrays go to a GPU once, with pixels as bytes. If they are too large for it, each batch is uploaded instead.
     """
-    size_bytes = sum(array.nbytes for array in arrays)
-    if device.type == "cpu" or size_bytes > MAX_RESIDENT_SHARE * torch.cuda.mem_get_info(device)[0]:
+    if device.type == "cpu" or not _fits(arrays, device):
         return partial(_streamed, arrays, device)
     resident = [torch.tensor(np.ascontiguousarray(array), device=device) for array in arrays]
 
@@ -100,6 +102,18 @@ def _arrays(samples: Any) -> tuple[NDArray[Any], ...]:
     if not isinstance(samples, LabelledData):
         return (samples,)
     return samples.inputs, samples.labels if samples.targets is None else samples.targets
+
+
+def _dataset_arrays(data: LabelledData, device: torch.device) -> tuple[NDArray[Any], ...] | None:
+    """`_arrays` for a user's `TensorDataset` of inputs and targets that fits on the GPU; None for other datasets."""
+    inputs: Any = data.inputs
+    if not (getattr(inputs, "columns", None) and _fits(inputs.columns.arrays, device) and (pair := inputs.arrays())):
+        return None
+    return pair[0], data.labels if data.classes > 1 else pair[1]
+
+
+def _fits(arrays: Sequence[NDArray[Any]], device: torch.device) -> bool:
+    return sum(array.nbytes for array in arrays) <= MAX_RESIDENT_SHARE * torch.cuda.mem_get_info(device)[0]
 
 
 def _streamed(arrays: Sequence[NDArray[Any]], device: torch.device, indices: Indices) -> tuple[torch.Tensor, ...]:

@@ -200,11 +200,19 @@ def build_classifier(architecture: Dimensions) -> Classifier:
     return _copied(_template(architecture), lambda _, own: torch.empty_like(own))
 
 
-def load_classifier(architecture: Dimensions, tensors: Tensors) -> Classifier:
-    """A module of this architecture with copies of tensors, which are of its table."""
+def load_classifier(architecture: Dimensions, tensors: Tensors, device: torch.device | None = None) -> Classifier:
+    """A module of this architecture with copies of tensors, which are of its table; by default on the CPU."""
+    is_on_cpu = device is None or device.type == "cpu"
     if hasattr(architecture, "with_tensors"):  # a user's own network
-        return cast(Classifier, architecture.with_tensors(tensors))
-    return _copied(_template(architecture), lambda name, _: torch.from_numpy(np.array(tensors[name])))
+        module = cast(Classifier, architecture.with_tensors(tensors))
+        return module if is_on_cpu else module.to(device)
+    if is_on_cpu:
+        return _copied(_template(architecture), lambda name, _: torch.from_numpy(np.array(tensors[name])))
+
+    def uploaded(name: str, _: torch.Tensor) -> torch.Tensor:
+        return torch.tensor(np.require(tensors[name], requirements="C"), device=device)
+
+    return _copied(_template(architecture), uploaded)
 
 
 Module = TypeVar("Module", bound=nn.Module)

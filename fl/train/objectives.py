@@ -1,6 +1,6 @@
 """The loss functions of the built-in training. Importing this imports torch."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import Any, cast
 
@@ -60,6 +60,14 @@ class ProximalObjective:
         anchors, parameters = dict(self.anchor.named_parameters()), dict(module.named_parameters())
         distance: torch.Tensor = _SquaredDistance.apply([anchors[name] for name in parameters], *parameters.values())
         return cross_entropy(module, inputs, labels) + self.strength / 2 * distance
+
+
+def objective_key(objective: Objective) -> Hashable | None:
+    """Identify one of these objectives with its settings, apart from an anchor; None for any other function."""
+    if type(objective) is ProximalObjective:
+        return ProximalObjective, objective.strength
+    is_known = objective in (cross_entropy, doubting) or type(objective) is SmoothedCrossEntropy
+    return objective if is_known else None
 
 
 class _SquaredDistance(torch.autograd.Function):

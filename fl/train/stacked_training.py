@@ -12,7 +12,7 @@ from bflnode.fl.data.samples import Inputs, as_float
 from bflnode.fl.models.batches import sample_selector, upload
 from bflnode.fl.models.networks import has_hooks
 
-from .objectives import UNIFORM_SMOOTHING, ProximalObjective, SmoothedCrossEntropy, cross_entropy, doubting
+from .objectives import UNIFORM_SMOOTHING, ProximalObjective, SmoothedCrossEntropy, doubting, objective_key
 from .optimisers import new_optimiser
 from .sampling import PaddedBatchSampler
 from .stacked import Stack, dense_parameters, loss_gradients
@@ -30,13 +30,8 @@ one stack with the others."""
 
 def stack_key(fit: "Fit") -> Hashable | None:
     """What trainings must have in common to run in one stack; None for one that needs autograd."""
-    parameters, objective, config = dense_parameters(fit.module), fit.objective, fit.config
-    if parameters is None or config.shifts_images or has_hooks(fit.module):
-        return None
-    loss: Hashable = objective
-    if isinstance(objective, ProximalObjective):
-        loss = (ProximalObjective, objective.strength)
-    elif objective not in (cross_entropy, doubting) and not isinstance(objective, SmoothedCrossEntropy):
+    parameters, loss, config = dense_parameters(fit.module), objective_key(fit.objective), fit.config
+    if parameters is None or loss is None or config.shifts_images or has_hooks(fit.module):
         return None
     layers = tuple((tensor.shape, tensor.device) for tensor in parameters)
     return layers, _trained_mask(fit), loss, config.optimiser, config.learning_rate, config.epochs, _width(fit)

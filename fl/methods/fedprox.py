@@ -3,7 +3,8 @@
 from dataclasses import dataclass
 
 from bflnode.fl.models.networks import get_tensors
-from bflnode.fl.train.fitting import Fit, ProximalObjective, Work
+from bflnode.fl.train.fitting import Fit, Work
+from bflnode.fl.train.objectives import ProximalObjective
 
 from .method import NOTHING, ClientContext, Method, MethodError, Update
 

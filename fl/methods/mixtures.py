@@ -7,7 +7,8 @@ from torch import nn
 from torch.func import functional_call
 
 from bflnode.fl.models.networks import Classifier, get_tensors
-from bflnode.fl.train.fitting import Fit, ProximalObjective, Work, cross_entropy, fit
+from bflnode.fl.train.fitting import Fit, Work, fit
+from bflnode.fl.train.objectives import ProximalObjective, cross_entropy
 
 from .method import ClientContext, Method, MethodError, Update, prefixed, stripped
 

@@ -27,16 +27,8 @@ from bflnode.fl.tensors.weights import Tensors, parse, serialize
 
 from .clipping import bounded
 from .fine_tuning import own_model
-from .fitting import (
-    DivergenceError,
-    Losses,
-    Objective,
-    ProgressCallback,
-    TrainingConfig,
-    TrainingError,
-    diverged,
-    together,
-)
+from .fitting import DivergenceError, Losses, ProgressCallback, TrainingConfig, TrainingError, diverged, together
+from .objectives import Objective
 from .personalisation import MovingAverage
 from .prior import WithPrior, with_site_rates
 from .site_round import SiteRound, learning

@@ -23,7 +23,7 @@ def cross_entropy(module: nn.Module, inputs: torch.Tensor, labels: torch.Tensor)
     return nn.functional.cross_entropy(module(inputs), labels)
 
 
-def doubting(module: nn.Module, inputs: torch.Tensor, labels: torch.Tensor) -> torch.Tensor:
+def uniformly_smoothed(module: nn.Module, inputs: torch.Tensor, labels: torch.Tensor) -> torch.Tensor:
     """Cross-entropy with label smoothing towards all classes (Szegedy et al. 2016, section 7)."""
     return nn.functional.cross_entropy(module(inputs), labels, label_smoothing=UNIFORM_SMOOTHING)
 
@@ -66,7 +66,7 @@ def objective_key(objective: Objective) -> Hashable | None:
     """Identify one of these objectives with its settings, apart from an anchor; None for any other function."""
     if type(objective) is ProximalObjective:
         return ProximalObjective, objective.strength
-    is_known = objective in (cross_entropy, doubting) or type(objective) is SmoothedCrossEntropy
+    is_known = objective in (cross_entropy, uniformly_smoothed) or type(objective) is SmoothedCrossEntropy
     return objective if is_known else None
 
 

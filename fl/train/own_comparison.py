@@ -13,7 +13,7 @@ from bflnode.fl.models.own_state import named_tensors
 from bflnode.fl.support.devices import FIXED_BATCHING, batching
 from bflnode.fl.support.seeding import seeded
 
-from .fitting import cross_entropy
+from .objectives import cross_entropy
 
 TOLERANCE = 1e-4
 """Relative to a tensor's largest value. Both steps run the same kernels, so they are usually equal bit for bit."""

@@ -15,17 +15,8 @@ from bflnode.fl.models.networks import Classifier, get_tensors
 from bflnode.fl.models.own_network import OwnNetwork
 from bflnode.fl.tensors.weights import Tensors
 
-from .fitting import (
-    Fit,
-    Losses,
-    Objective,
-    ProgressCallback,
-    SmoothedCrossEntropy,
-    TrainingConfig,
-    Work,
-    cross_entropy,
-    doubting,
-)
+from .fitting import Fit, Losses, ProgressCallback, TrainingConfig, Work
+from .objectives import Objective, SmoothedCrossEntropy, cross_entropy, uniformly_smoothed
 from .own_data import batch_order
 from .personalisation import MovingAverage, personalise
 from .prior import WithPrior, with_prior, with_site_rates
@@ -156,8 +147,8 @@ def learning(
 
     Labels teach nothing where the prior masks all classes but one, and where the model is so sure of them that no
     float moves. The client would send what it received, which others must take for a copy. So then the representation
-    learns to tell the client's samples from all classes, without the prior and with `DOUBT`. The decision layer stays,
-    unless it is all there is: without samples of other classes, its row would grow for theirs as well.
+    learns to tell the client's samples from all classes, without the prior and with label smoothing. The decision layer
+    stays, unless it is all there is: without samples of other classes, its row would grow for theirs as well.
 
     `start` has the model's present weights, if the caller keeps them anyway; that saves a copy. An `objective` replaces
     the loss, on the same batches; then nothing else is trained.
@@ -173,7 +164,7 @@ def learning(
 
     def otherwise() -> Fit:
         parameters = tuple(shared.representation.parameters()) or None
-        return Fit(shared, data, config, doubting, parameters, on_progress)
+        return Fit(shared, data, config, uniformly_smoothed, parameters, on_progress)
 
     objective = SmoothedCrossEntropy(config.label_smoothing) if config.label_smoothing else cross_entropy
     initial = {own: start[name] for name, own in shared.state_dict(keep_vars=True).items()} if start else {}

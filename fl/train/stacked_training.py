@@ -12,7 +12,7 @@ from bflnode.fl.data.samples import Inputs, as_float
 from bflnode.fl.models.batches import sample_selector, upload
 from bflnode.fl.models.networks import has_hooks
 
-from .objectives import UNIFORM_SMOOTHING, ProximalObjective, SmoothedCrossEntropy, doubting, objective_key
+from .objectives import UNIFORM_SMOOTHING, ProximalObjective, SmoothedCrossEntropy, objective_key, uniformly_smoothed
 from .optimisers import new_optimiser
 from .sampling import PaddedBatchSampler
 from .stacked import Stack, dense_parameters, loss_gradients
@@ -66,7 +66,7 @@ def train_stack(fits: Sequence["Fit"], logs: Sequence["TrainingLog"]) -> list[bo
         steps = min(running[-1].left, max(1, WINDOW_VALUES // (len(running) * width * inputs.shape[1])))
         taken = np.stack([sampler.take(steps) for sampler in running], 1)
         samples, labels = select(np.maximum(taken, 0) + first_rows[: len(running)])
-        smoothing = UNIFORM_SMOOTHING if objective is doubting else 0.0
+        smoothing = UNIFORM_SMOOTHING if objective is uniformly_smoothed else 0.0
         gradients = loss_gradients(labels, upload(taken >= 0, device), classes, smoothing)
         if isinstance(objective, SmoothedCrossEntropy):
             gradients = stack.smoothed(gradients, objective.smoothing)

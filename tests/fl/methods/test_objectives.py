@@ -25,7 +25,8 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.networks import Classifier
 from bflnode.fl.simulation.client_round import trains_at_once
 from bflnode.fl.tensors.weights import Tensor
-from bflnode.fl.train.fitting import TrainingConfig, cross_entropy
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.objectives import cross_entropy
 
 TINY = architecture("mlp/1x1x2/3")
 LENGTH = TINY.code_length

@@ -11,16 +11,8 @@ from bflnode.fl.data.samples import LabelledData, numbered_classes
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.models.networks import get_tensors
-from bflnode.fl.train.fitting import (
-    Fit,
-    Objective,
-    ProximalObjective,
-    TrainingConfig,
-    TrainingError,
-    cross_entropy,
-    doubting,
-    fit_all,
-)
+from bflnode.fl.train.fitting import Fit, TrainingConfig, TrainingError, fit_all
+from bflnode.fl.train.objectives import Objective, ProximalObjective, cross_entropy, uniformly_smoothed
 from bflnode.fl.train.prior import with_prior
 
 SIZES = (7, 1, 40, 16)
@@ -55,7 +47,9 @@ def by_torch(objective: Objective) -> Objective:
     return lambda module, inputs, labels: objective(module, inputs, labels)
 
 
-@pytest.mark.parametrize(("name", "objective"), [("linear", cross_entropy), ("mlp", cross_entropy), ("mlp", doubting)])
+@pytest.mark.parametrize(
+    ("name", "objective"), [("linear", cross_entropy), ("mlp", cross_entropy), ("mlp", uniformly_smoothed)]
+)
 def test_many_at_once_learn_what_torch_teaches_each(name: str, objective: Objective) -> None:
     has_priors = objective is cross_entropy
     ours, theirs = (fits(name, has_priors=has_priors, objective=own) for own in (objective, by_torch(objective)))

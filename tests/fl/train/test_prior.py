@@ -114,7 +114,7 @@ def test_a_client_with_one_class_sends_a_model_of_its_own(name: str, samples: in
 
 
 def test_the_shared_model_learns_the_class_of_a_client_that_has_no_other_and_keeps_the_rest() -> None:
-    """Without `DOUBT` it names a nine for most of the rest (.29 right), without the client never a nine."""
+    """Without label smoothing it names a nine for most of the rest (.29 right), without the client never a nine."""
     clients = [digits_of(classes, 200) for classes in (range(5), range(4, 9), [9])]
     model = DIGITS.initial_weights(0)
     for number in range(10):

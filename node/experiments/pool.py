@@ -14,6 +14,7 @@ import socket
 import threading
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from concurrent import futures
 from concurrent.futures import Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
 from itertools import chain
@@ -40,6 +41,9 @@ _log = logging.getLogger(__name__)
 
 JOBS_AHEAD = 2
 """Groups of jobs under way for each worker: one that is done, one that waits."""
+
+LIVENESS_INTERVAL_S = 0.5
+"""Between two checks that all worker processes are alive."""
 
 LOCAL_RAY = "local"
 
@@ -104,14 +108,21 @@ class ProcessPool(Pool):
             for group in in_groups(jobs):
                 waiting.append(self._executor.submit(_play, group))
                 if len(waiting) >= JOBS_AHEAD * self._workers:
-                    yield from waiting.popleft().result()
+                    yield from self._result(waiting.popleft())
             while waiting:
-                yield from waiting.popleft().result()
+                yield from self._result(waiting.popleft())
         except BrokenProcessPool as error:
             raise ExperimentError(
                 "a worker process was killed, perhaps for lack of memory: continue with `bflnode experiment resume` "
                 "and fewer --jobs"
             ) from error
+
+    def _result(self, future: "Future[list[ClientResult]]") -> "list[ClientResult]":
+        """Wait for a job. The executor misses the death of a worker that has sent only a part of its result."""
+        while not futures.wait([future], LIVENESS_INTERVAL_S).done:
+            if wait([process.sentinel for process in list(self._executor._processes.values())], 0):
+                raise BrokenProcessPool
+        return future.result()
 
     def close(self) -> None:
         """End the processes; what they are doing is lost."""

@@ -200,3 +200,24 @@ os.read(waiting, 1)
 workers.close()
 """
     subprocess.run([sys.executable, "-P", "-c", program], check=True, timeout=120)
+
+
+@pytest.mark.slow
+def test_a_worker_that_is_killed_while_it_sends_a_result_ends_the_round():
+    program = """
+import os, signal
+from multiprocessing.connection import Connection
+from bflnode.fl.simulation import client_round
+from bflnode.node.experiments import pool
+
+def send_half(connection, data):
+    os.write(connection.fileno(), data[:-1])
+    os.kill(os.getpid(), signal.SIGKILL)
+
+pool._start_worker = lambda *_: setattr(Connection, "_send", send_half)
+pool._play, client_round.in_groups = len, iter
+with pool.ProcessPool(None, 2, "cpu") as workers:
+    list(workers.play([()]))
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=False)
+    assert "ExperimentError: a worker process was killed" in done.stderr

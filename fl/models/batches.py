@@ -85,7 +85,7 @@ def sample_selector(
 
     def select(indices: NDArray[np.int64]) -> tuple[torch.Tensor, ...]:
         chosen = upload(indices.ravel(), device)
-        inputs, *targets = (tensor.index_select(0, chosen).unflatten(0, indices.shape) for tensor in resident)
+        inputs, *targets = (one.index_select(0, chosen).view(indices.shape + one.shape[1:]) for one in resident)
         return _scaled(inputs), *targets
 
     return select
@@ -118,7 +118,8 @@ def _fits(arrays: Sequence[NDArray[Any]], device: torch.device) -> bool:
 
 def _streamed(arrays: Sequence[NDArray[Any]], device: torch.device, indices: Indices) -> tuple[torch.Tensor, ...]:
     """Copy a batch of `_arrays` to the device. Pixels travel as bytes, which are a quarter of their floats."""
-    inputs, *targets = (upload(np.require(array[indices], requirements="COWE"), device) for array in arrays)
+    is_view = isinstance(indices, slice)  # a model may change its inputs in place
+    inputs, *targets = (upload(np.array(array[indices], order="C", copy=is_view or None), device) for array in arrays)
     return _scaled(inputs), *targets
 
 

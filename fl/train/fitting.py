@@ -2,7 +2,7 @@
 
     together([work, ...]):  work --Fit--> fit_all --losses--> work --Fit--> ... --> its result
 
-`eager` trains any module, and `stacked` many small dense models at once. Importing this imports torch.
+`eager` trains any module, and `stacked_training` many small dense models at once. Importing this imports torch.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
@@ -20,7 +20,7 @@ from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.tensors.weights import Tensor
 
 from .eager import train_eagerly
-from .objectives import Objective, ProximalObjective, SmoothedCrossEntropy, cross_entropy, doubting  # noqa: F401
+from .objectives import Objective, SmoothedCrossEntropy, cross_entropy
 from .prior import WithPrior
 from .stacked_training import stack_key, train_stack
 

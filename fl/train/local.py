@@ -20,7 +20,7 @@ from torch import nn
 from bflnode.fl.data.samples import LabelledData, as_float
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.inference import INFERENCE_BATCH, as_errors, finite, logits, repeatable_torch, strict_logits
-from bflnode.fl.models.networks import Classifier, get_tensors, is_finite, load_classifier, set_tensors
+from bflnode.fl.models.networks import Classifier, get_tensors, has_hooks, is_finite, load_classifier, set_tensors
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluate_outputs, evaluations_of
 from bflnode.fl.support.devices import DeviceUse, gpu_error
 from bflnode.fl.tensors.weights import Tensors, parse, serialize
@@ -332,7 +332,7 @@ def measure_all(
     modules: Sequence[nn.Module], data: Sequence[LabelledData], *, is_strict: bool = False
 ) -> list[Evaluation]:
     """What `measure` gives of each module on its own data, up to last bits; small modules alike are asked at once."""
-    layers = [dense_parameters(module) for module in modules]
+    layers = [None if has_hooks(module) else dense_parameters(module) for module in modules]
     kinds: set[object] = {own and (own[0].device, *(tensor.shape for tensor in own)) for own in layers}
     if len(kinds) > 1 or None in kinds or max(map(len, data)) > INFERENCE_BATCH:
         return [measure(module, own, is_strict=is_strict) for module, own in zip(modules, data, strict=True)]

@@ -183,9 +183,11 @@ def _calibrate_absent_classes(model: WithPrior, passes: _Passes, data: LabelledD
 
 
 def _has_tied_head(model: WithPrior) -> bool:
-    """Refitting a head that shares its weight with another layer would change the embeddings too."""
+    """Refitting a head that shares its weight's memory with another layer would change the embeddings too."""
     weight = model.classifier.decision.weight
-    return sum(one is weight for _, one in model.named_parameters(remove_duplicate=False)) > 1
+    memory = weight.untyped_storage().data_ptr()
+    parameters = (one for _, one in model.named_parameters(remove_duplicate=False) if type(one) is type(weight))
+    return sum(one.untyped_storage().data_ptr() == memory for one in parameters) > 1
 
 
 def _subsample(model: WithPrior, samples: int, seed: int) -> NDArray[np.int64]:

@@ -24,7 +24,7 @@ from bflnode.fl.data.class_counts import counts_tensor, scaled_counts, summed_co
 from bflnode.fl.data.samples import Inputs, load_shard
 from bflnode.fl.models.task_model import TaskModel, file_table, task_model
 from bflnode.fl.tensors.arithmetic import moved
-from bflnode.fl.tensors.parts import Part, parts
+from bflnode.fl.tensors.parts import LazyTensors, Part, parts
 from bflnode.fl.tensors.weights import CLASS_COUNTS, Tensors, parse
 
 from .job_files import (
@@ -336,16 +336,20 @@ def _update_matrix(job: UpdateMatrixJob) -> MatrixResult:
 
 
 class _ModelFiles(Sequence[memoryview]):
-    """The canonical bytes of a job's models, of which one at a time is in memory."""
+    """The canonical bytes of a job's models, each computed or mapped into memory when it is read."""
 
     def __init__(self, job: MatrixJob, chosen: TaskModel) -> None:
         self._models, self._chosen = read_models(job.model_paths, chosen, job.base_paths, job.clips)[0], chosen
+        self._paths = job.model_paths
 
     def __len__(self) -> int:
         return len(self._models)
 
     def __getitem__(self, index: Any) -> Any:
-        return model_bytes(self._models[index], self._chosen)
+        if isinstance(model := self._models[index], LazyTensors):
+            return model_bytes(model, self._chosen)
+        with mapped_models([self._paths[index]], self._chosen) as (mapped,):
+            return mapped if len(mapped) == self._chosen.size_bytes else model_bytes(model, self._chosen)
 
 
 def _own_probe(job: OwnProbeJob) -> OwnProbeResult:

@@ -12,6 +12,7 @@ from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.train.fitting import Fit, TrainingConfig, TrainingError, fit_all
+from bflnode.fl.train.local import measure_all
 from bflnode.fl.train.objectives import Objective, ProximalObjective, cross_entropy, uniformly_smoothed
 from bflnode.fl.train.prior import with_prior
 
@@ -100,3 +101,30 @@ def test_one_that_diverges_ends_all_and_says_so() -> None:
         next(made[1].module.parameters()).fill_(float("nan"))
     with pytest.raises(TrainingError, match="in epoch 1 of 3 the loss is nan; lower the learning rate"):
         fit_all(made)
+
+
+@pytest.mark.parametrize("how", ["hook", "frozen"])
+def test_a_dense_models_masked_or_frozen_weight_is_not_trained(how):
+    made = fits("mlp")
+    weight = made[0].module.decision.weight
+    before = weight.detach().clone()
+    weight.register_hook(torch.zeros_like) if how == "hook" else weight.requires_grad_(False)
+    fit_all(made)
+    assert torch.equal(weight, before)
+
+
+def test_a_dense_model_is_measured_with_its_forward_hooks():
+    one = fits("mlp")[2]
+    one.module.register_forward_hook(lambda *call: torch.zeros_like(call[2]))
+    assert measure_all([one.module], [one.data])[0].loss == pytest.approx(np.log(3))
+
+
+def test_the_proximal_term_has_the_value_and_gradients_of_its_formula():
+    one, other = fits("mlp")[:2]
+    batch = torch.from_numpy(one.data.inputs), torch.from_numpy(one.data.labels)
+    parameters = list(one.module.parameters())
+    pairs = zip(parameters, other.module.parameters(), strict=True)
+    expected = cross_entropy(one.module, *batch) + 1.5 * sum((ours - anchor).square().sum() for ours, anchor in pairs)
+    loss = ProximalObjective(other.module, 3.0)(one.module, *batch)
+    torch.testing.assert_close(loss, expected)
+    torch.testing.assert_close(torch.autograd.grad(loss, parameters), torch.autograd.grad(expected, parameters))

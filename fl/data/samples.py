@@ -243,6 +243,8 @@ class Shard:
         suggested_intensity: a range for a new task, if images of more than 8 bits were read without one; not stored.
         rules_out_intensity: whether a new task must have no range, whatever other datasets suggest; not stored.
         dropped: the number of a table's rows that were left out because they have no usable target.
+        filtered: the number of a table's rows that `leave_out` rules have left out; 0 before version 0.14.0.
+        filtered_units: their `LabelledData.units`, if the table has just been read and has a unit; not stored.
         is_view: whether the data was derived from a registered table. Only a view may lack training samples.
         text_column: the table's column that a text encoder read; empty for other data, and before version 0.9.0.
         _resize_cause: the image whose size made all images take the default size of a new model, if any; not stored.
@@ -258,6 +260,8 @@ class Shard:
     suggested_intensity: tuple[float, float] | None = field(default=None, kw_only=True, compare=False)
     rules_out_intensity: bool = field(default=False, kw_only=True, compare=False)
     dropped: int = field(default=0, kw_only=True)
+    filtered: int = field(default=0, kw_only=True, compare=False)
+    filtered_units: NDArray[np.uint64] | None = field(default=None, kw_only=True, compare=False, repr=False)
     is_view: bool = field(default=False, kw_only=True)
     text_column: str = field(default="", kw_only=True)
     _resize_cause: str = field(default="", kw_only=True, compare=False)
@@ -511,8 +515,8 @@ def save_shard(path: Path, shard: Shard) -> None:
         parts = {f"{name}_train": getattr(shard.train, name), f"{name}_test": getattr(shard.test, name)}
         arrays |= {key: values for key, values in parts.items() if values is not None}
     arrays |= {key: pack_records(arrays[key]) for key in ("trees_train", "trees_test") if key in arrays}
-    if shard.dropped:
-        arrays["dropped"] = np.array(shard.dropped, dtype=np.int64)
+    counts = {"dropped": shard.dropped, "filtered": shard.filtered}
+    arrays |= {key: np.array(count, dtype=np.int64) for key, count in counts.items() if count}
     if shard.is_view:
         arrays["is_view"] = np.array(True)
     with path.open("wb") as file:
@@ -534,7 +538,8 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
     texts = ("schema", "answers", "unit", "split", PREPROCESSING_KEY, _VERSION_KEY, FOLDER_KEY, _FORM_KEY)
     skipped = () if exact else ("exact", "changes")
     records = [f"{name}_{part}" for name in _RECORD_FIELDS if name not in skipped for part in ("train", "test")]
-    arrays = read_npz(path, (*_SHARD_ARRAYS, *records, *texts, "dropped", "is_view", "text_column"), is_mapped=True)
+    facts = ("dropped", "filtered", "is_view", "text_column")
+    arrays = read_npz(path, (*_SHARD_ARRAYS, *records, *texts, *facts), is_mapped=True)
     if skipped and "schema" in arrays and "x_test" in arrays and not arrays["x_test"].size:
         return load_shard(path)
     if FOLDER_KEY in arrays:
@@ -546,9 +551,9 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
         )
     class_names = tuple(str(name) for name in arrays["class_names"].ravel())
     stored = {key: arrays[key].tobytes() if key in arrays else b"" for key in ("schema", "answers", "split")}
-    dropped = arrays.get("dropped", np.array(0))
+    dropped, filtered = (arrays.get(key, np.array(0)) for key in ("dropped", "filtered"))
     with naming(path):
-        if dropped.shape or dropped.dtype.kind != "i" or dropped < 0:
+        if any(count.shape or count.dtype.kind != "i" or count < 0 for count in (dropped, filtered)):
             raise DatasetError("its count of dropped rows is invalid: add the dataset again")
         return Shard(
             _stored_part(arrays, "train", class_names),
@@ -559,6 +564,7 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
             answers=stored["answers"],
             split=stored["split"],
             dropped=int(dropped),
+            filtered=int(filtered),
             is_view="is_view" in arrays,
             text_column=arrays["text_column"].tobytes().decode(errors="replace") if "text_column" in arrays else "",
         )

@@ -382,7 +382,13 @@ def _load_table(path: Path, options: LoadOptions) -> Shard:
     with naming(path):
         shard = split_off_tests(site.data, options.seed, options.test_share)
         return replace(
-            shard, schema=site.schema.to_bytes(), answers=site.answers_text, unit=site.unit, dropped=site.dropped
+            shard,
+            schema=site.schema.to_bytes(),
+            answers=site.answers_text,
+            unit=site.unit,
+            dropped=site.dropped,
+            filtered=site.filtered,
+            filtered_units=site.filtered_units,
         )
 
 

@@ -99,6 +99,7 @@ class SiteTable:
         findings: warnings and questions about the answers, the privacy unit and the way the file was read.
         mapped_cells: `LabelledData.mapped_cells` for the rows of `table`, if it was read with a schema.
         is_unit_found: whether `find_unit` has chosen the table's privacy unit.
+        left_out_units: the units of the rows that are left out, if the table has a unit.
     """
 
     table: Table
@@ -108,6 +109,7 @@ class SiteTable:
     findings: tuple[Finding, ...] = ()
     mapped_cells: NDArray[np.uint32] | None = field(default=None, compare=False, repr=False)
     is_unit_found: bool = False
+    left_out_units: NDArray[np.uint64] | None = field(default=None, compare=False, repr=False)
 
     def check(self, schema: Schema) -> Checked:
         """Validate the table against the schema with which it was read, including the findings from reading."""
@@ -126,6 +128,8 @@ class SiteData:
         answers_text: the site's file of answers; empty if there is none.
         unit: the column that identifies the person; empty if each row is its own privacy unit.
         dropped: the number of rows without a usable target.
+        filtered: as in `Shard`.
+        filtered_units: as in `Shard`.
     """
 
     data: LabelledData
@@ -133,6 +137,8 @@ class SiteData:
     answers_text: bytes
     unit: str = ""
     dropped: int = 0
+    filtered: int = 0
+    filtered_units: NDArray[np.uint64] | None = field(default=None, compare=False, repr=False)
 
 
 def read_site(path: Path, options: TableOptions = UNKNOWN, progress: Progress = silent) -> SiteTable:
@@ -265,6 +271,8 @@ def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
     cells = None if schema is None else match_cells(whole, mapping)
     if cells is not None:
         cells = cells[~left_out_rows(whole, mapping)]
+    if whole.units is not None and used.rows < whole.rows:
+        site = replace(site, left_out_units=whole.units[left_out_rows(whole, mapping)])
     return replace(site, table=used, left_out=whole.rows - used.rows, findings=tuple(findings), mapped_cells=cells)
 
 
@@ -332,16 +340,17 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     if site.mapped_cells is not None:
         data = replace(data, mapped_cells=site.mapped_cells[labels != NOTHING])
     unlabelled = site.table.rows - len(data)
+    filtered = site.left_out, site.left_out_units
     if schema.is_dictionary:
         if site.left_out:
             _log.warning("%s: %d rows; left out: %d by the column mapping file", path, len(data), site.left_out)
-        return SiteData(data, schema, without_cells(site.answers_text), site.table.unit)
+        return SiteData(data, schema, without_cells(site.answers_text), site.table.unit, 0, *filtered)
     reason = f"without {schema.target}{' (empty, or in no class)' * bool(schema.classes)}"
     is_reported = bool(schema.classes) and unlabelled == sum(unmatched.values())  # by the check of the target
     counts = {reason: 0 if is_reported else unlabelled, "by the column mapping file": site.left_out}
     if left_out := ", ".join(f"{count} {reason}" for reason, count in counts.items() if count):
         _log.warning("%s: %d rows; left out: %s", path, len(data), left_out)
-    return SiteData(data, schema, site.answers_text, site.table.unit, unlabelled)
+    return SiteData(data, schema, site.answers_text, site.table.unit, unlabelled, *filtered)
 
 
 def _with_accepted_values(

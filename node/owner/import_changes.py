@@ -8,6 +8,8 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 
+import numpy as np
+
 from bflnode.fl.data.class_names import number_of
 from bflnode.fl.data.samples import Shard, printable
 from bflnode.fl.linkage.people import People
@@ -59,7 +61,7 @@ class ImportComparison:
         `new` has the `DatasetStore.comparable` dataset, or none for a folder. `budget` is that of its policy.
         """
         export = self._export_changes(new.shard)
-        changes = dict(self._lost_filters(new))
+        changes = dict(self._weakened_filters(new.shard, export)) | dict(self._lost_filters(new))
         if new.shard is not None:
             changes.update(self._lost_withdrawals(new, budget, export))
             changes.update(self._lost_classes(new.shard))
@@ -99,6 +101,25 @@ class ImportComparison:
                 if (other == self.name or has_column) and name_key(column) not in kept:
                     text = f"dataset {other} left out rows by {column}, and this import would keep them"
                     yield f"filter:{column}", f"{text} (give it a column mapping with that `leave_out` rule)"
+
+    def _weakened_filters(self, dataset: Shard | None, export: ExportChanges | None) -> Iterator[_Change]:
+        """Notice rows that a filter had left out and now keeps, although the node has stored only their number.
+
+        Of the rows that are left out now, those of known persons were not left out before. If the rest are fewer than
+        before, the difference has passed the filter, or is no longer in the file.
+        """
+        if self._replaced is None or dataset is None or export is None or not export.new:
+            return
+        before = self.store.comparable(self._replaced)
+        still_filtered = dataset.filtered
+        if dataset.filtered_units is not None and before.train.units is not None and before.test.units is not None:
+            still_filtered -= int(
+                np.isin(dataset.filtered_units, np.append(before.train.units, before.test.units)).sum()
+            )
+        if exceeds_corrections(passed := before.filtered - still_filtered, before.filtered):
+            for column in filtered_columns(dataset.answers):
+                text = f"at least {passed:,} of the {before.filtered:,} rows that were left out no longer match a rule"
+                yield f"filter:{column}", f"{text} (check the values of {column} against its `leave_out` rule)"
 
     def _lost_withdrawals(self, new: People, budget: str, export: ExportChanges | None) -> Iterator[_Change]:
         """Withdrawn people are left out by their identifiers, which a new encoding or numbering changes."""

@@ -343,3 +343,24 @@ def test_identifiers_on_standard_input_are_decoded_like_a_file(from_code_page):
     assert "standard input is not text in UTF-8 (see line 1): save it again" in message
     assert run(*withdraw, typed="MÜ1\r\nMÜ2\r\n".encode("utf-16")).exit_code == 0
     assert stored(from_code_page) == (88, 58)
+
+
+@pytest.mark.parametrize("way", ["new rows", "more refusals", "recoded", "slipped"])
+def test_an_import_stops_if_people_without_consent_would_pass_the_filter(found, way):
+    found(CONSENT)
+    write("december.toml", CONSENT)
+    read(*add(export("december.csv", 400), "--answers", "december.toml"))
+    header, *rows = Path(export("march.csv", 500)).read_text().splitlines()
+    starts, answers = map(list, zip(*(row.rsplit(",", 1) for row in rows), strict=True))
+    answers = {
+        "new rows": answers,
+        "more refusals": ["no" if row % 20 == 1 else answer for row, answer in enumerate(answers)],
+        "recoded": [answer.replace("no", "declined") for answer in answers],
+        "slipped": answers[-1:] + answers[:-1],
+    }[way]
+    write("march.csv", "\n".join([header, *map(",".join, zip(starts, answers, strict=True))]) + "\n")
+    command = add("march.csv", "--answers", "december.toml")
+    if way in ("recoded", "slipped"):
+        assert "of the 40 rows that were left out no longer match a rule" in complaint(run(*command), 1)
+        command += ("--confirm", "filter:consent", "--confirm", "records")
+    read(*command)

@@ -69,7 +69,7 @@ class LoadedOwnModel(LoadedModel):
         """Also makes `classifier.state_dict()` warn if the head cannot hold the rates."""
         super().apply_class_rates(rates, assumed)
         if len(self._spec.head) == 1 and assumed.source == EQUAL and rates.values != assumed.values:
-            self.classifier.register_state_dict_pre_hook(_warn_of_missing_rates)
+            self.classifier.register_state_dict_pre_hook(_warn_of_missing_rates)  # type: ignore[no-untyped-call]
 
     def __call__(self, inputs: Any = None, *more: Any, **named: Any) -> Any:
         """Also with named arguments alone, as in `model(**batch)`."""

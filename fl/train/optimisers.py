@@ -10,7 +10,7 @@ Importing this imports torch.
 
 from collections.abc import Sequence
 from itertools import compress
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Protocol, assert_never
 
 import torch
 
@@ -113,7 +113,13 @@ class GradientDescent(_Optimiser):
 
 def new_optimiser(parameters: Sequence[torch.Tensor], config: "TrainingConfig") -> Optimiser:
     """Make the optimiser that the settings name."""
-    return {"adam": Adam, "sgd": GradientDescent}[config.optimiser](parameters, config.learning_rate)
+    match config.optimiser:
+        case "adam":
+            return Adam(parameters, config.learning_rate)
+        case "sgd":
+            return GradientDescent(parameters, config.learning_rate)
+        case unknown:
+            assert_never(unknown)
 
 
 def _in_memory_order(tensors: list[torch.Tensor], parameters: Sequence[torch.Tensor]) -> list[torch.Tensor]:

@@ -295,7 +295,7 @@ def _columns(dataset: Any) -> Columns | None:
         return None
     parts = dataset.tensors if type(dataset) is TensorDataset else dataset.datasets
     try:
-        arrays = tuple(part.numpy() if type(part) is torch.Tensor else part for part in parts)
+        arrays: tuple[Any, ...] = tuple(part.numpy() if type(part) is torch.Tensor else part for part in parts)
     except (TypeError, RuntimeError):  # sparse, bfloat16, on a GPU, or with gradients
         return None
     return Columns(arrays) if all(type(part) is np.ndarray and part.dtype.kind in "biuf" for part in arrays) else None

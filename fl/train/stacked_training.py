@@ -1,6 +1,6 @@
 """The training loop for many small dense models at once; see `stacked`. Importing this imports torch."""
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Sequence
 from itertools import compress
 from typing import TYPE_CHECKING
 
@@ -28,7 +28,7 @@ MIN_WIDTH = 64
 one stack with the others."""
 
 
-def stack_key(fit: "Fit") -> Hashable | None:
+def stack_key(fit: "Fit") -> tuple[object, ...] | None:
     """What trainings must have in common to run in one stack; None for one that needs autograd."""
     parameters, loss, config = dense_parameters(fit.module), objective_key(fit.objective), fit.config
     if parameters is None or loss is None or config.shifts_images or has_hooks(fit.module):

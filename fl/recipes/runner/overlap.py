@@ -100,7 +100,7 @@ def _rows(samples: Any) -> Rows:
 
 def _drawn(loader: Any, data: Any) -> list[int]:
     """The indices that one of torch's samplers can draw. Running another sampler could change its state."""
-    sampler = loader.batch_sampler.sampler if type(loader.batch_sampler) is data.BatchSampler else None
+    sampler: Any = loader.batch_sampler.sampler if type(loader.batch_sampler) is data.BatchSampler else None
     if type(sampler) in (data.SequentialSampler, data.RandomSampler):
         return list(range(len(sampler.data_source)))
     if type(sampler) is data.WeightedRandomSampler:

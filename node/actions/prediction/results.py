@@ -43,8 +43,9 @@ def checked_answer[Answer: Model](reader: Reader, query: Callable[[], Answer], n
     if not (damaged := discard_damaged(reader.home, found)):
         return found
     notify(f"a file of the {found['origin']} was damaged on this disk: fetching it again")
+    model: Model = found
     for identifier in {found["id"], *damaged}:  # the schema comes with the model
-        ask_peers(reader, {**found, "id": identifier})
+        ask_peers(reader, {**model, "id": identifier})
     return query()
 
 

@@ -63,7 +63,7 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.inference import logits
 from bflnode.fl.simulation.client_round import read_tensors
 from bflnode.fl.simulation.population import Population, PopulationOptions, Shift, load_data, load_embeddings
-from bflnode.fl.train import fitting, personalisation
+from bflnode.fl.train import personalisation, trainer
 from bflnode.fl.train.fitting import Fit, Losses, TrainingConfig
 from bflnode.fl.train.local import measure
 from bflnode.fl.train.settings import SiteTraining
@@ -212,16 +212,16 @@ class EqualStepsRun(served_model.RecordingRun):
 def counted_steps() -> Iterator[list[int]]:
     """The optimiser steps of each enclosed training. One that changes no weight and is then replaced counts once."""
     steps: list[int] = []
-    fit_all = fitting.fit_all
+    fit_all = trainer.fit_all
 
     def counting(fits: Sequence[Fit]) -> list[Losses]:
-        with patch.object(fitting, "fit_all", fit_all):
+        with patch.object(trainer, "fit_all", fit_all):
             losses = fit_all(fits)
         for fit, epoch_losses in zip(fits, losses, strict=True):
             steps.append(len(epoch_losses) * ceil(len(fit.data) / fit.config.batch_size))
         return losses
 
-    with patch.object(fitting, "fit_all", counting):
+    with patch.object(trainer, "fit_all", counting):
         yield steps
 
 

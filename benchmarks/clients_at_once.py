@@ -20,7 +20,8 @@ import torch
 from bflnode.fl.data.samples import LabelledData, numbered_classes
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.models.inference import repeatable_torch
-from bflnode.fl.train.fitting import Fit, TrainingConfig, fit_all
+from bflnode.fl.train.fitting import Fit, TrainingConfig
+from bflnode.fl.train.trainer import fit_all
 
 from . import plain
 from .round_times import machine

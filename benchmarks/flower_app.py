@@ -23,8 +23,9 @@ from torch.utils.data import DataLoader, TensorDataset
 from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.simulation.population import Population
-from bflnode.fl.train.fitting import TrainingConfig, fit
+from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.local import measure
+from bflnode.fl.train.trainer import fit
 
 from . import plain
 from .exercise import Exercise

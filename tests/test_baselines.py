@@ -10,7 +10,7 @@ import pytest
 from benchmarks import baselines, evidence_tables, result_tables, served_model
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.simulation.population import load_data
-from bflnode.fl.train import eager, fitting, personalisation, sampling, settings
+from bflnode.fl.train import eager, personalisation, sampling, settings, trainer
 
 
 @pytest.mark.slow
@@ -25,7 +25,7 @@ def test_every_method_takes_the_steps_and_image_shifts_of_the_default(method, mo
         original = getattr(owner, name)
         monkeypatch.setattr(owner, name, lambda *arguments: record(arguments[0]) or original(*arguments))
 
-    spy(fitting, "_train_alone", lambda fit: sizes.append(len(fit.data)))
+    spy(trainer, "_train_alone", lambda fit: sizes.append(len(fit.data)))
     spy(eager, "step", lambda _: steps.update(sizes[-1:]))
     spy(sampling.RandomShifts, "__call__", lambda _: shifts.update(sizes[-1:]))
     options = {"architecture": "cnn", "rounds": 2, "training": {"batch_size": 4, "learning_rate": 0.003}}

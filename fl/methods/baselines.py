@@ -6,10 +6,11 @@ from torch import nn
 
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.tensors.weights import Tensors
-from bflnode.fl.train.fitting import Fit, Work, together
+from bflnode.fl.train.fitting import Fit, Work
 from bflnode.fl.train.personalisation import MovingAverage
 from bflnode.fl.train.settings import BASELINE_VERSIONS, REGULARISED, SiteTraining, TrainingOptions
 from bflnode.fl.train.site_round import SiteRound
+from bflnode.fl.train.trainer import together
 
 from .method import (
     NOTHING,

@@ -13,7 +13,7 @@ from bflnode.fl.models.inference import representations
 from bflnode.fl.models.networks import Classifier, get_tensors
 from bflnode.fl.support.usage import Used, record
 from bflnode.fl.tensors.weights import Tensor, Tensors
-from bflnode.fl.train.fitting import fit
+from bflnode.fl.train.trainer import fit
 
 from .method import (
     AggregationInput,

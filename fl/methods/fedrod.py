@@ -8,7 +8,7 @@ from torch import nn
 
 from bflnode.fl.models.networks import Classifier, get_tensors
 from bflnode.fl.tensors.arithmetic import stepped
-from bflnode.fl.train.fitting import fit
+from bflnode.fl.train.trainer import fit
 
 from .method import (
     AggregationInput,

@@ -7,8 +7,9 @@ from torch import nn
 from torch.func import functional_call
 
 from bflnode.fl.models.networks import Classifier, get_tensors
-from bflnode.fl.train.fitting import Fit, Work, fit
+from bflnode.fl.train.fitting import Fit, Work
 from bflnode.fl.train.objectives import ProximalObjective, cross_entropy
+from bflnode.fl.train.trainer import fit
 
 from .method import ClientContext, Method, MethodError, Update, prefixed, stripped
 

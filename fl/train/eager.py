@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, nullcontext
 from itertools import chain, islice, tee
-from typing import TYPE_CHECKING
 
 import torch
 from torch import nn
@@ -14,17 +13,15 @@ from bflnode.fl.models.networks import laid_out_for_training
 from bflnode.fl.models.own_optimiser import OptimiserConfig, OwnOptimiser
 
 from .batch_norm import recalibrate_on, set_training_mode, skipping_single_values
+from .fitting import Fit, TrainingLog
 from .objectives import ProximalObjective
 from .optimisers import Optimiser, new_optimiser
 from .own_data import batch_order
 from .own_modes import OwnModes, own_part
 from .sampling import RandomShifts, shuffled_epochs
 
-if TYPE_CHECKING:
-    from .fitting import Fit, TrainingLog
 
-
-def train_eagerly(fit: "Fit", log: "TrainingLog") -> None:
+def train_eagerly(fit: Fit, log: TrainingLog) -> None:
     """Train a module in place, and estimate its BatchNorm statistics anew."""
     module, data, config = fit.module, fit.data, fit.config
     own = own_part(module)
@@ -52,8 +49,8 @@ def train_eagerly(fit: "Fit", log: "TrainingLog") -> None:
 
 
 def _run_epochs(
-    fit: "Fit",
-    log: "TrainingLog",
+    fit: Fit,
+    log: TrainingLog,
     epochs: Iterator[Batches],
     optimiser: Optimiser | OwnOptimiser,
     own_modes: OwnModes | None,
@@ -100,7 +97,7 @@ def step(
 
 
 @contextmanager
-def _round_optimiser(fit: "Fit", epoch_steps: int) -> Iterator[Optimiser | OwnOptimiser]:
+def _round_optimiser(fit: Fit, epoch_steps: int) -> Iterator[Optimiser | OwnOptimiser]:
     """The user's optimiser, or else the built-in one."""
     own = own_part(fit.module)
     if own is None or not own.hooks.names:

@@ -1,6 +1,6 @@
 """A site's training round with its evaluation before and after, and a model's accuracy, loss and predictions.
 
-A node's worker calls `measured_round`. The round's steps are in `site_round`, and the optimiser loop is in `fitting`.
+A node's worker calls `measured_round`. The round's steps are in `site_round`, and the training loops in `trainer`.
 Importing this module imports torch.
 """
 
@@ -27,12 +27,13 @@ from bflnode.fl.tensors.weights import Tensors, parse, serialize
 
 from .clipping import bounded
 from .fine_tuning import own_model
-from .fitting import DivergenceError, Losses, ProgressCallback, TrainingConfig, TrainingError, diverged, together
+from .fitting import DivergenceError, Losses, ProgressCallback, TrainingConfig, TrainingError, diverged
 from .objectives import Objective
 from .personalisation import MovingAverage
 from .prior import WithPrior, with_site_rates
 from .site_round import SiteRound, learning
 from .stacked import Stack, dense_parameters
+from .trainer import together
 
 _log = logging.getLogger(__name__)
 

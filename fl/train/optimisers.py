@@ -10,12 +10,11 @@ Importing this imports torch.
 
 from collections.abc import Sequence
 from itertools import compress
-from typing import TYPE_CHECKING, Protocol, assert_never
+from typing import Protocol, assert_never
 
 import torch
 
-if TYPE_CHECKING:
-    from .fitting import TrainingConfig
+from .fitting import TrainingConfig
 
 FIRST_DECAY = 0.9
 """Adam's beta 1, as recommended by Kingma and Ba (2015), algorithm 1."""
@@ -111,7 +110,7 @@ class GradientDescent(_Optimiser):
             torch._foreach_add_(parameters, gradients, alpha=-self._learning_rate)
 
 
-def new_optimiser(parameters: Sequence[torch.Tensor], config: "TrainingConfig") -> Optimiser:
+def new_optimiser(parameters: Sequence[torch.Tensor], config: TrainingConfig) -> Optimiser:
     """Make the optimiser that the settings name."""
     match config.optimiser:
         case "adam":

@@ -33,12 +33,12 @@ from bflnode.fl.support.devices import current_batching
 from bflnode.fl.support.seeding import seeded
 from bflnode.fl.tensors.weights import Tensors
 
-from .fitting import fit
 from .objectives import cross_entropy
 from .own_classes import with_class_names, with_model_labels
 from .own_comparison import compare_step
 from .own_data import LazyInputs, as_dataset, imported_data, unlabelled_data
 from .own_site import OwnSite, Response
+from .trainer import fit
 
 CHECK_SAMPLES = 8
 

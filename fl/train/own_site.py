@@ -32,7 +32,7 @@ from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import Tensors
 
 from .clipping import bounded
-from .fitting import TrainingConfig, together
+from .fitting import TrainingConfig
 from .interpolation import between
 from .local import (
     measure,
@@ -47,6 +47,7 @@ from .personalisation import MovingAverage
 from .prior import with_site_rates
 from .settings import SiteTraining
 from .site_round import SiteRound
+from .trainer import together
 
 Response = tuple[dict[str, Any], Tensors]
 

@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from itertools import compress
-from typing import TYPE_CHECKING
 
 import numpy as np
 import torch
@@ -12,13 +11,11 @@ from bflnode.fl.data.samples import Inputs, as_float
 from bflnode.fl.models.batches import sample_selector, upload
 from bflnode.fl.models.networks import has_hooks
 
+from .fitting import Fit, TrainingLog
 from .objectives import UNIFORM_SMOOTHING, ProximalObjective, SmoothedCrossEntropy, objective_key, uniformly_smoothed
 from .optimisers import new_optimiser
 from .sampling import PaddedBatchSampler
 from .stacked import Stack, dense_parameters, loss_gradients
-
-if TYPE_CHECKING:
-    from .fitting import Fit, TrainingLog
 
 WINDOW_VALUES = 2**20
 """The input values of the batches that are selected at once: 4 MiB."""
@@ -28,7 +25,7 @@ MIN_WIDTH = 64
 one stack with the others."""
 
 
-def stack_key(fit: "Fit") -> tuple[object, ...] | None:
+def stack_key(fit: Fit) -> tuple[object, ...] | None:
     """What trainings must have in common to run in one stack; None for one that needs autograd."""
     parameters, loss, config = dense_parameters(fit.module), objective_key(fit.objective), fit.config
     if parameters is None or loss is None or config.shifts_images or has_hooks(fit.module):
@@ -38,7 +35,7 @@ def stack_key(fit: "Fit") -> tuple[object, ...] | None:
 
 
 @torch.inference_mode()
-def train_stack(fits: Sequence["Fit"], logs: Sequence["TrainingLog"]) -> list[bool]:
+def train_stack(fits: Sequence[Fit], logs: Sequence[TrainingLog]) -> list[bool]:
     """Train modules with one `stack_key` in place, each on its own batches, and return which of them have changed.
 
     The models are ordered by size, because those with fewer samples leave the end of the stack earlier. The host waits
@@ -86,7 +83,7 @@ def train_stack(fits: Sequence["Fit"], logs: Sequence["TrainingLog"]) -> list[bo
 class _StackLosses:
     """Keeps the batches' losses on the device until an epoch of the first model ends, and then logs all models."""
 
-    def __init__(self, logs: Sequence["TrainingLog"], batch_sizes: Sequence[NDArray[np.int64]]) -> None:
+    def __init__(self, logs: Sequence[TrainingLog], batch_sizes: Sequence[NDArray[np.int64]]) -> None:
         self._logs = logs
         self._batch_sizes = batch_sizes
         self._on_device: list[torch.Tensor] = []
@@ -117,18 +114,18 @@ class _StackLosses:
                 log.end_epoch(mean_loss, len(sizes))
 
 
-def _trained_mask(fit: "Fit") -> tuple[bool, ...]:
+def _trained_mask(fit: Fit) -> tuple[bool, ...]:
     """For each of the `dense_parameters`, whether it is trained."""
     trained = set(map(id, fit.trained))
     return tuple(id(tensor) in trained for tensor in dense_parameters(fit.module) or ())
 
 
-def _width(fit: "Fit") -> int:
+def _width(fit: Fit) -> int:
     """The samples in a batch of a stack, padding included."""
     return min(fit.config.batch_size, max(MIN_WIDTH, 1 << (len(fit.data) - 1).bit_length()))
 
 
-def _input_rows(fits: Sequence["Fit"]) -> Inputs:
+def _input_rows(fits: Sequence[Fit]) -> Inputs:
     """All inputs as rows. A single dataset, which may be mapped from disk, is not copied."""
     parts = [fit.data.inputs.reshape(len(fit.data), -1) for fit in fits]
     if len({part.dtype for part in parts}) > 1:

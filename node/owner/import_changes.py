@@ -8,14 +8,17 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-import numpy as np
-
 from bflnode.fl.data.class_names import number_of
 from bflnode.fl.data.samples import Shard, printable
 from bflnode.fl.linkage.people import People
 from bflnode.fl.tables.schemas.stored_mapping import filtered_columns
 from bflnode.fl.tables.values.table import name_key
-from bflnode.fl.tables.views.export_changes import ExportChanges, exceeds_corrections, export_changes
+from bflnode.fl.tables.views.export_changes import (
+    ExportChanges,
+    exceeds_corrections,
+    export_changes,
+    no_longer_filtered,
+)
 from bflnode.node.config.home import HomeError
 from bflnode.node.ingest.replacement import Replacement
 from bflnode.node.privacy.datasets.row_filters import load_filters
@@ -103,20 +106,11 @@ class ImportComparison:
                     yield f"filter:{column}", f"{text} (give it a column mapping with that `leave_out` rule)"
 
     def _weakened_filters(self, dataset: Shard | None, export: ExportChanges | None) -> Iterator[_Change]:
-        """Notice rows that a filter had left out and now keeps, although the node has stored only their number.
-
-        Of the rows that are left out now, those of known persons were not left out before. If the rest are fewer than
-        before, the difference has passed the filter, or is no longer in the file.
-        """
+        """A rule can stay and yet miss its rows, if its column has new codes or has slipped."""
         if self._replaced is None or dataset is None or export is None or not export.new:
             return
         before = self.store.comparable(self._replaced)
-        still_filtered = dataset.filtered
-        if dataset.filtered_units is not None and before.train.units is not None and before.test.units is not None:
-            still_filtered -= int(
-                np.isin(dataset.filtered_units, np.append(before.train.units, before.test.units)).sum()
-            )
-        if exceeds_corrections(passed := before.filtered - still_filtered, before.filtered):
+        if exceeds_corrections(passed := no_longer_filtered(before, dataset), before.filtered):
             for column in filtered_columns(dataset.answers):
                 text = f"at least {passed:,} of the {before.filtered:,} rows that were left out no longer match a rule"
                 yield f"filter:{column}", f"{text} (check the values of {column} against its `leave_out` rule)"

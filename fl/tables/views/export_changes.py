@@ -81,6 +81,18 @@ def exceeds_corrections(affected: int, records: int) -> bool:
     return affected >= MIN_MANY and affected > MANY_SHARE * records
 
 
+def no_longer_filtered(before: Shard, now: Shard) -> int:
+    """The least number of rows that `leave_out` rules had left out, and that now pass them or are not in the file.
+
+    Only the number of those rows is stored. Of the rows that are left out now, those of known persons were not among
+    them. The datasets' `units` must be hashed alike.
+    """
+    still_filtered = now.filtered
+    if now.filtered_units is not None and before.train.units is not None and before.test.units is not None:
+        still_filtered -= int(np.isin(now.filtered_units, np.append(before.train.units, before.test.units)).sum())
+    return before.filtered - still_filtered
+
+
 def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
     """Compare two datasets whose `units` are hashed alike; None if they have different kinds of records.
 

@@ -20,8 +20,9 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.simulation.client_round import trains_at_once
 from bflnode.fl.tensors.weights import Tensors
-from bflnode.fl.train.fitting import TrainingConfig, fit, together
+from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.local import measure
+from bflnode.fl.train.trainer import fit, together
 from tests.fl.methods.clients import TINY, change, data, gathered, initial, is_close, local, sent, shifted
 
 RESNET = architecture("resnet18/3x32x32/10")

@@ -13,7 +13,7 @@ from bflnode.fl.models import networks
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.convolution import skipping_padding
 from bflnode.fl.models.networks import laid_out_for_training
-from bflnode.fl.train import fitting, objectives
+from bflnode.fl.train import fitting, objectives, trainer
 from bflnode.fl.train.prior import with_prior
 
 
@@ -147,7 +147,7 @@ def test_fit_skips_padding_and_takes_the_steps_of_torchs_adam(is_proximal):
     objective, seen = objectives.ProximalObjective(anchor, 1.0) if is_proximal else objectives.cross_entropy, []
 
     config = fitting.TrainingConfig(epochs=2)
-    fitting.fit(ours, data, config, objective, on_progress=lambda *_: seen.append(len(skipping(ours))))
+    trainer.fit(ours, data, config, objective, on_progress=lambda *_: seen.append(len(skipping(ours))))
 
     adam = torch.optim.Adam(theirs.parameters(), fused=True)
     for _ in range(config.epochs):

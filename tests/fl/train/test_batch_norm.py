@@ -6,7 +6,8 @@ import torch
 from torch import nn
 
 from bflnode.fl.data.samples import LabelledData
-from bflnode.fl.train.fitting import TrainingConfig, fit
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.trainer import fit
 
 
 def trained(samples, batch_size):

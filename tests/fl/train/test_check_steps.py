@@ -16,9 +16,10 @@ from bflnode.fl.models import inference
 from bflnode.fl.models.frozen_names import declared_names
 from bflnode.fl.models.own_network import OwnModelError, own_network
 from bflnode.fl.recipes.runner.channel import Failure
-from bflnode.fl.train.fitting import TrainingConfig, fit
+from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.own_check import COMPARED_SAMPLES
 from bflnode.fl.train.own_data import lazy_data
+from bflnode.fl.train.trainer import fit
 
 from .test_own_contract import EPOCHS, RATE, Task, X, Y, mlp, slope_step
 

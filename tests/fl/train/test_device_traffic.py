@@ -14,8 +14,9 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.models.own_network import own_network
 from bflnode.fl.train import stacked_training
-from bflnode.fl.train.fitting import TrainingConfig, fit
+from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.own_data import lazy_data
+from bflnode.fl.train.trainer import fit
 from tests.simulated_gpu import Machine
 
 RANDOM = np.random.default_rng(0)

@@ -11,10 +11,11 @@ from bflnode.fl.data.samples import LabelledData, numbered_classes
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.models.networks import get_tensors
-from bflnode.fl.train.fitting import Fit, TrainingConfig, TrainingError, fit_all
+from bflnode.fl.train.fitting import Fit, TrainingConfig, TrainingError
 from bflnode.fl.train.local import measure_all
 from bflnode.fl.train.objectives import Objective, ProximalObjective, cross_entropy, uniformly_smoothed
 from bflnode.fl.train.prior import with_prior
+from bflnode.fl.train.trainer import fit_all
 
 SIZES = (7, 1, 40, 16)
 

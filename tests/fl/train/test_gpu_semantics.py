@@ -13,9 +13,10 @@ from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.models import inference
 from bflnode.fl.models.batches import RepeatedPass, in_order, load_batches
 from bflnode.fl.models.own_network import own_network
-from bflnode.fl.train.fitting import TrainingConfig, fit
+from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.own_check import tried_network
 from bflnode.fl.train.own_data import lazy_data
+from bflnode.fl.train.trainer import fit
 from tests.simulated_gpu import Machine
 
 from .test_own_contract import X, Y, mlp

@@ -12,9 +12,10 @@ from torch.utils.data import DataLoader, TensorDataset
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models import inference
 from bflnode.fl.models.own_network import own_network
-from bflnode.fl.train.fitting import TrainingConfig, fit, together
+from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
+from bflnode.fl.train.trainer import fit, together
 
 IMAGES = 3 + 0.1 * torch.randn(5, 1, 4, 4, generator=torch.Generator().manual_seed(0))
 LABELS = torch.arange(5) % 2

@@ -17,12 +17,13 @@ from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train import personalisation
 from bflnode.fl.train.augmentation import uses_shifts
 from bflnode.fl.train.clipping import LARGEST_RECEIVED
-from bflnode.fl.train.fitting import Fit, TrainingConfig, TrainingError, fit, fit_all
+from bflnode.fl.train.fitting import Fit, TrainingConfig, TrainingError
 from bflnode.fl.train.local import measure
 from bflnode.fl.train.objectives import SmoothedCrossEntropy
 from bflnode.fl.train.personalisation import MovingAverage, personalise
 from bflnode.fl.train.prior import with_prior
 from bflnode.fl.train.sampling import RandomShifts
+from bflnode.fl.train.trainer import fit, fit_all
 
 CONFIG = TrainingConfig(epochs=2, batch_size=16, optimiser="sgd", learning_rate=0.1, device="cpu")
 LINEAR = architecture("linear/1x1x30/3")

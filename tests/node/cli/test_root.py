@@ -265,9 +265,12 @@ def test_model_that_a_running_node_still_fetches_is_waited_for(
     monkeypatch.setattr(HomeReader, "is_running", True)
     monkeypatch.setattr(HomeReader, "model", lambda reader, **choice: {**stored(reader, **choice), **next(answers, {})})
     assert read("model", "get", "-o", tmp_path / "next", "--home", learned)["is_stored"]
+    older = ("model", "get", "--cluster", "0", "--round", "2", "--force", "-o", tmp_path / "older", "--home", learned)
     answers = iter([{"path": None}])
-    refused = run("model", "get", "--cluster", "0", "--round", "2", "-o", tmp_path / "older", "--home", learned)
-    assert "not on this disk" in complaint(refused, 1)
+    assert read(*older)["is_stored"]
+    answers = iter([{"path": None}])
+    monkeypatch.setattr(HomeReader, "is_running", False)
+    assert "not on this disk" in complaint(run(*older), 1)
 
 
 def test_model_is_measured_on_the_own_data(learned: Path) -> None:

@@ -111,7 +111,8 @@ async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_co
         assert "a task with" not in await health(nodes[0])
         corrected = write_folders(tmp_path / "corrected", 0, is_swapped=False)
         advice = re.search("`bflnode (data add .*?)`", await health(nodes[0]))[1]
-        await succeed(nodes[0], *(corrected if word == "SOURCE" else word for word in advice.split()))
+        asked = await by_command(nodes[0], *(corrected if word == "SOURCE" else word for word in advice.split()))
+        await succeed(nodes[0], *re.search("`bflnode (data add .* --confirm values:label)`", asked.output)[1].split())
         assert advice not in await health(nodes[0])
     hold_round(0)
     async with running(homes) as nodes:

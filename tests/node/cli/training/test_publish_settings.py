@@ -16,7 +16,7 @@ from bflnode.node.tasks.builder import TaskSettingsError
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
 from tests.node.command_line import complaint, read, run
 from tests.node.networks import eventually
-from tests.node.nodes import by_command, running
+from tests.node.nodes import by_command, running, until_done
 from tests.node.stored_homes import home_of
 
 
@@ -126,6 +126,7 @@ async def test_a_resumed_publication_of_a_task_that_has_ended_advises_no_approva
     home = Home(Path("north").absolute())
     publish = ("task", "publish", "--set", "outcome=died", "--set", "rounds=1", "--name", "risk", "--approve", "--yes")
     async with running([home], p2p={"port": 0}) as [node]:
+        await until_done([node])  # a command that does not wait cannot sign again if the node's duties take its nonce
         with monkeypatch.context() as patch:
             patch.setattr("bflnode.node.cli.console.sending.WAIT_S", 0)
             assert "still pending" in (await by_command(node, *publish)).stderr

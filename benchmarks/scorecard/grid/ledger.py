@@ -89,10 +89,11 @@ def _average_only(_model: nn.Module, _start: Tensors, previous: Any, *_: Any, tr
 
 def _job_key(job: ClientJob) -> tuple[object, ...]:
     """Local training depends on neither the number of clusters nor the number of rounds."""
-    files = (job.received, job.kept, job.joint, *job.other_bases, *(joint for _, joint, _ in job.cluster_joints))
+    joints = (job.joint, *(joint for _, joint, _ in job.cluster_joints))
+    files = (job.received, job.kept, job.kept_model, *job.other_bases, *joints)
     method = replace(job.method, clusters=1) if hasattr(job.method, "clusters") else job.method
     rest = replace(job, method=method, rounds=0, received=b"", kept=b"", joint=b"", other_bases=(), cluster_joints=())
-    return repr(rest), *(sha256(file).digest() for file in files)
+    return repr(replace(rest, kept_model=b"")), *(sha256(file).digest() for file in files)
 
 
 class _Pool(ClientRunner):

@@ -22,6 +22,7 @@ from bflnode.fl.methods.method import ClientContext, FedAvg, Update
 from bflnode.fl.methods.registry import make_method
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.simulation import client_round
+from bflnode.fl.simulation.client_round import read_tensors
 from bflnode.fl.simulation.population import Population, load_data, make_population
 from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, share_of_training
 from bflnode.fl.train.settings import SiteTraining
@@ -607,3 +608,13 @@ def test_want_of_memory_ends_an_experiment_with_the_next_step(
 
     with pytest.raises(ExperimentError, match=rf"not enough memory \({said}\): use .*resume` with fewer --jobs"):
         run_experiment(folder(), Workers(), lambda _: None)
+
+
+def test_clients_with_momentum_share_one_stored_copy_of_their_previous_model(folder: Folder) -> None:
+    made = folder(FILE + '[[methods]]\nname = "prior-rows"\nclusters = 1\n')
+    run(made)
+    files = made.run(made.plans[0])
+    state = files.state()
+    (previous,) = {state.kept_models[client] for client in state.kept}
+    assert previous in state.given.values()
+    assert not read_tensors(files.model(previous)).keys() & read_tensors(files.kept(0, state.round)).keys()

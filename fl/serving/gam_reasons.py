@@ -25,7 +25,9 @@ def with_contributions(prediction: Prediction, model: Tensors, inputs: Inputs, c
     reasons, intercepts = np.zeros((len(inputs), max(columns, len(parts)))), np.zeros(len(inputs))
     for start in range(0, len(inputs), BLOCK_ROWS):
         span = slice(start, start + BLOCK_ROWS)
-        weights = layer[prediction.labels[span]] - layer[rivals[span]] * (len(layer) > 1)
+        chosen = layer[prediction.labels[span]]
+        rival = layer[rivals[span]]
+        weights = chosen - rival * (len(layer) > 1)
         encoded, intercepts[span] = as_float(inputs[span])[:, 0, 0], weights[:, -1]
         for index, part in enumerate(parts):
             reasons[span, index] = (encoded[:, part] * weights[:, part]).sum(axis=1)

@@ -40,7 +40,11 @@ class Columns:
 
     def take(self, column: int, indices: slice | NDArray[np.int64]) -> NDArray[Any]:
         """One item of these samples. The result for a slice may be a view."""
-        return np.ascontiguousarray(self.arrays[column][indices if self.rows is None else self.rows[indices]])
+        rows: Any = indices  # mypy takes over a minute to resolve NumPy's overloads for the union
+        if self.rows is not None:
+            rows = self.rows[rows]
+        taken = self.arrays[column][rows]
+        return np.ascontiguousarray(taken)
 
 
 class LazyInputs:

@@ -42,7 +42,7 @@ from bflnode.fl.tables.values.table import Reading
 from bflnode.fl.tensors import arithmetic as aggregation
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import evaluate, measured_round
+from bflnode.fl.train.local import evaluate
 from bflnode.fl.train.optimisers import EPSILON, FIRST_DECAY, SECOND_DECAY
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
@@ -171,12 +171,7 @@ def learnt_alone(hospitals: Sequence[Shard], seed: int) -> Outcome:
     chosen = _architecture("linear", hospitals[0])
     config = replace(ORDINARY, epochs=ROUNDS * ORDINARY.epochs, seed=seed)
     models = [
-        measured_round(
-            SiteRound(chosen, shard.train, config, SiteTraining()),
-            parse(chosen.initial_weights(seed), chosen.table),
-            shard.test,
-        ).model
-        for shard in hospitals
+        _trained_plainly(chosen, chosen.initial_weights(seed), shard, config, SiteTraining()) for shard in hospitals
     ]
     found = [evaluate(chosen, model, shard.test) for model, shard in zip(models, hospitals, strict=True)]
     return Outcome(mean(one.accuracy for one in found), mean(one.loss for one in found))
@@ -187,15 +182,21 @@ def _architecture(kind: str, shard: Shard) -> Architecture:
     return architecture(f"{kind}/{shape}/{shard.train.classes}")
 
 
+def _trained_plainly(
+    chosen: Architecture, base: bytes, shard: Shard, config: TrainingConfig, training: SiteTraining
+) -> bytes:
+    site = SiteRound(chosen, shard.train, config, training)
+    return serialize(site.run(parse(base, chosen.table), site.test_on(shard.test)).trained)
+
+
 def _trained(way: Way, chosen: Architecture, base: bytes, shard: Shard, private: TrainingConfig) -> bytes:
     if way.epsilon is None:
-        return measured_round(
-            SiteRound(chosen, shard.train, replace(ORDINARY, seed=private.seed), SiteTraining(has_prior=True)),
-            parse(base, chosen.table),
-            shard.test,
-        ).model
+        config = replace(ORDINARY, seed=private.seed)
+        return _trained_plainly(chosen, base, shard, config, SiteTraining(has_prior=True))
     noise = noise_multiplier(way.epsilon, len(shard.train), ROUNDS * private.epochs)
-    return train_privately(chosen, base, shard, private, Privacy(noise, private.seed.to_bytes(8, "big"))).model
+    return serialize(
+        train_privately(chosen, base, shard, private, Privacy(noise, private.seed.to_bytes(8, "big"))).trained
+    )
 
 
 class Shadows:
@@ -255,7 +256,7 @@ class Shadows:
         return torch.linalg.solve(expected, along - along.mean(dim=0), left=False).numpy()
 
     def _ordinary_steps(self, base: torch.Tensor) -> torch.Tensor:
-        """How far each goes from a base in a learning round, as `fl.train.local` trains, (shadows, parameters)."""
+        """How far each goes from a base in a learning round, as `fl.train.site_round` trains, (shadows, parameters)."""
         models = base.repeat(len(self._members), 1)
         counts = [(self._labels[self._members] == label).sum(1) for label in range(self._chosen.classes)]
         priors = (torch.stack(counts, 1) / self._members.shape[1]).log()

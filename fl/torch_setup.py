@@ -18,7 +18,7 @@ PRELOADED_MODULES = (
     "bflnode.fl.models.architectures",
     "bflnode.fl.models.networks",
     "bflnode.fl.loaders.datasets",
-    "bflnode.fl.train.local",
+    "bflnode.fl.train.site_round",
     "bflnode.fl.aggregate.paa_prototypes",
     "bflnode.fl.tensors.arithmetic",
 )

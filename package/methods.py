@@ -24,8 +24,7 @@ from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.simulation.attacks import Attack, AttackInput
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.fitting import TrainingConfig, TrainingError, Work
-from bflnode.fl.train.local import learn
-from bflnode.fl.train.site_round import learning
+from bflnode.fl.train.site_round import learn, learning
 
 __all__ = [
     "AggregationInput",

@@ -15,7 +15,6 @@ better features").
 
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
-from time import perf_counter
 
 import numpy as np
 from torch import nn
@@ -25,9 +24,11 @@ from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.inference import INFERENCE_BATCH, repeatable_torch, representations
 from bflnode.fl.models.networks import Classifier, get_tensors, set_tensors
+from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.fl.train.fine_tuning import own_model
 from bflnode.fl.train.fitting import ProgressCallback, TrainingConfig
-from bflnode.fl.train.local import TrainingResult, measure, refuse_unfit_data, trainable
+from bflnode.fl.train.local import measure, refuse_unfit_data, trainable
+from bflnode.fl.train.site_round import RoundResult
 
 from . import clipping
 from .accounting import CLIP, noise_from
@@ -62,7 +63,7 @@ def train_privately(
     config: TrainingConfig,
     privacy: Privacy,
     on_progress: ProgressCallback | None = None,
-) -> TrainingResult:
+) -> RoundResult[Evaluation]:
     """Train a model on a client's own data by DP-SGD; accuracies are those of the client's own model.
 
     The noise is drawn from the secret and all that decides the gradients. So the same is never added to two sums, whose
@@ -80,7 +81,6 @@ def train_privately(
         InvalidWeights: the base isn't canonical weights of the architecture.
         TrainingError: the data doesn't fit.
     """
-    started = perf_counter()
     # A view of a table may have no rows. Failing would tell that to others, so its model is trained on noise alone.
     local = shard.train if len(shard.train) or not (shard.is_view and privacy.count) else shard.test
     refuse_unfit_data(architecture, local)
@@ -93,16 +93,7 @@ def train_privately(
             part, train if local is shard.train else train.take(np.arange(0)), config, privacy, on_progress
         )
         post = measure(own_model(part, train), test)
-    return TrainingResult(
-        model=architecture.dump(classifier),
-        received_accuracy=received.accuracy,
-        post_accuracy=post.accuracy,
-        losses=losses,
-        samples=len(shard.train),
-        seconds=perf_counter() - started,
-        received=received,
-        post=post,
-    )
+    return RoundResult(get_tensors(classifier), losses, received, post)
 
 
 def learn_privately(

@@ -8,6 +8,7 @@ from torch import nn
 
 from bflnode.fl.models.networks import Classifier, get_tensors
 from bflnode.fl.tensors.arithmetic import stepped
+from bflnode.fl.train.site_round import drawn_counts
 from bflnode.fl.train.trainer import fit
 
 from .method import (
@@ -46,9 +47,9 @@ class TwoHeads(nn.Module):
 class FedRod(Method):
     """FedRoD with a linear personal head (Chen and Chao 2022, eq. 5 to 8).
 
-    The generic part is trained with balanced softmax, logits plus the logarithm of the client's class counts; the
-    personal head by cross entropy of the summed logits, with no gradient into the codes or the generic logits. Both in
-    the same step.
+    The generic part is trained with balanced softmax, logits plus the logarithm of the client's class counts as its
+    sampler draws them; the personal head by cross entropy of the summed logits, with no gradient into the codes or the
+    generic logits. Both in the same step.
 
     Attributes:
         server_step: eta: the aggregator returns `received + eta (mean - received)`; 1 is the paper's.
@@ -69,7 +70,7 @@ class FedRod(Method):
     def train(self, local: ClientContext) -> Update:
         """Train both heads, send the generic part."""
         model = self._model(local)
-        counts = torch.tensor(local.shard.train.histogram(), dtype=torch.float32)
+        counts = torch.tensor(drawn_counts(local.architecture, local.shard.train), dtype=torch.float32)
         log_counts = torch.log(counts).to(model.personal.weight.device)
 
         def objective(module: nn.Module, inputs: torch.Tensor, labels: torch.Tensor) -> torch.Tensor:

@@ -48,7 +48,7 @@ class TrainingConfig:
         seed: of the order of samples, 0 or more.
         device: "auto" takes a GPU if there is one.
         threads: of the CPU kernels; busy processes that share cores do best with one each.
-        label_smoothing: the part of each label that `local.learning` spreads over the label prior; 0 to below 1.
+        label_smoothing: the part of each label that `learning` spreads over the label prior; 0 to below 1.
         shifts_images: whether each step sees randomly shifted images; see `augmentation`.
     """
 

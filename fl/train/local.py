@@ -1,16 +1,10 @@
-"""A site's training round with its evaluation before and after, and a model's accuracy, loss and predictions.
-
-A node's worker calls `measured_round`. The round's steps are in `site_round`, and the training loops in `trainer`.
-Importing this module imports torch.
-"""
+"""Evaluates a model on a site's data, and chooses the training device. Importing this imports torch."""
 
 import logging
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
 from functools import wraps
-from math import nan, prod
-from time import perf_counter
+from math import prod
 from typing import Literal
 
 import numpy as np
@@ -20,20 +14,16 @@ from torch import nn
 from bflnode.fl.data.samples import LabelledData, as_float
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.inference import INFERENCE_BATCH, as_errors, finite, logits, repeatable_torch, strict_logits
-from bflnode.fl.models.networks import Classifier, get_tensors, has_hooks, is_finite, load_classifier, set_tensors
+from bflnode.fl.models.networks import Classifier, has_hooks
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluate_outputs, evaluations_of
 from bflnode.fl.support.devices import DeviceUse, gpu_error
-from bflnode.fl.tensors.weights import Tensors, parse, serialize
+from bflnode.fl.tensors.weights import parse, serialize
 
 from .clipping import bounded
 from .fine_tuning import own_model
-from .fitting import DivergenceError, Losses, ProgressCallback, TrainingConfig, TrainingError, diverged
-from .objectives import Objective
-from .personalisation import MovingAverage
+from .fitting import TrainingError
 from .prior import WithPrior, with_site_rates
-from .site_round import SiteRound, learning
 from .stacked import Stack, dense_parameters
-from .trainer import together
 
 _log = logging.getLogger(__name__)
 
@@ -41,162 +31,6 @@ _NO_GPU = "torch finds no usable GPU"
 
 _last_fault: str | None = _NO_GPU
 """The result of the last GPU test in this process."""
-
-
-@dataclass(frozen=True, slots=True)
-class TrainingResult:
-    """The result of a client's training round.
-
-    Attributes:
-        model: canonical weights after training.
-        received_accuracy: accuracy on the client's test data before training.
-        post_accuracy: accuracy on the client's test data after training, before aggregation.
-        losses: mean training loss of each epoch in nats.
-        samples: number of training samples.
-        seconds: wall time, evaluations included.
-        received: all metrics on the client's test data before training.
-        post: the same metrics after training.
-        personal: canonical weights of the personalised model that `post` measures, if one was requested.
-        average: canonical weights of its moving average.
-    """
-
-    model: bytes
-    received_accuracy: float
-    post_accuracy: float
-    losses: tuple[float, ...]
-    samples: int
-    seconds: float
-    received: Evaluation | None = None
-    post: Evaluation | None = None
-    personal: bytes = b""
-    average: bytes = b""
-
-
-def measured_round(
-    site: SiteRound,
-    base: Tensors,
-    test: LabelledData,
-    on_progress: ProgressCallback | None = None,
-    *,
-    before: Tensors | None = None,
-    share: float = 1.0,
-    average: MovingAverage | None = None,
-    defers_personalisation: bool = False,
-) -> TrainingResult:
-    """Train a classifier for one round, and evaluate it before and after; deterministic on one machine.
-
-    Args:
-        site: the site's architecture, training data and settings.
-        base: the starting weights. They are untrusted, and are clipped first.
-        test: the site's test data.
-        on_progress: called after each epoch; an exception from it ends the training.
-        before: the weights to evaluate before training; None for `base`.
-        share: the model evaluated after training lies this fraction of the way from `base` to the trained model. The
-            returned model is the trained one.
-        average: the moving average that personalisation continues. Personalisation ignores `share`.
-        defers_personalisation: end after training, and leave the rest to `measured_personalisation`. `post` is None.
-
-    Raises:
-        TrainingError: the data does not fit the architecture, the device is unavailable, or training diverged.
-    """
-    started, start = perf_counter(), bounded(site.architecture, base)
-    classifier, received = measured_start(site, start, before, test)
-    if defers_personalisation:
-        trained, losses = trained_update(site, classifier, start, on_progress)
-        seconds = perf_counter() - started
-        return TrainingResult(serialize(trained), received.accuracy, nan, losses, len(site.data), seconds, received)
-    models, losses, post = measured_training(site, classifier, start, test, on_progress, share=share, average=average)
-    files = {name: serialize(tensors) for name, tensors in models.items()}
-    return TrainingResult(
-        model=files["trained"],
-        received_accuracy=received.accuracy,
-        post_accuracy=post.accuracy,
-        losses=losses,
-        samples=len(site.data),
-        seconds=perf_counter() - started,
-        received=received,
-        post=post,
-        personal=files.get("personal", b""),
-        average=files.get("average", b""),
-    )
-
-
-def measured_start(
-    site: SiteRound, start: Tensors, before: Tensors | None, test: LabelledData
-) -> tuple[Classifier, Evaluation]:
-    """The first half of `measured_round`: a module with the `bounded` weights `start`, and the test before training."""
-    architecture = site.architecture
-    refuse_unfit_data(architecture, site.data)
-    with repeatable_torch(site.config.threads):
-        device = choose_device(site.config.device)
-        predicting = start if before is None else bounded(architecture, before)
-        classifier = load_classifier(architecture, predicting).to(device)
-        received = measure(site.predictor(classifier), test)
-        if before is not None:  # a second module would put its frozen weights on the GPU again
-            set_tensors(classifier, start)
-    return classifier, received
-
-
-def measured_training(
-    site: SiteRound,
-    classifier: Classifier,
-    start: Tensors,
-    test: LabelledData,
-    on_progress: ProgressCallback | None = None,
-    *,
-    share: float = 1.0,
-    average: MovingAverage | None = None,
-) -> tuple[dict[str, Tensors], Losses, Evaluation]:
-    """The second half of `measured_round`, which changes the classifier.
-
-    Returns:
-        The model `trained`, and with personalisation `personal` and `average`; the losses; and the test after training.
-    """
-    with repeatable_torch(site.config.threads):
-        (outcome,) = together([site.work(classifier, start, average, on_progress)])
-        require_finite(outcome.trained, outcome.losses, site.config)
-        models = {"trained": outcome.trained}
-        if site.training.personalises:
-            models |= {"personal": get_tensors(classifier), "average": outcome.average}
-        elif share != 1:
-            _interpolate(classifier, start, share)
-        return models, outcome.losses, measure(outcome.model, test)
-
-
-def trained_update(
-    site: SiteRound, classifier: Classifier, start: Tensors, on_progress: ProgressCallback | None = None
-) -> tuple[Tensors, Losses]:
-    """The part of `measured_training` that the update needs. `measured_personalisation` does the rest later."""
-    update_only = replace(site, training=replace(site.training, personalises=False))
-    with repeatable_torch(site.config.threads):
-        (outcome,) = together([update_only.work(classifier, start, None, on_progress)])
-        require_finite(outcome.trained, outcome.losses, site.config)
-    return outcome.trained, outcome.losses
-
-
-def measured_personalisation(
-    site: SiteRound, start: Tensors, average: Tensors, test: LabelledData
-) -> tuple[Tensors, Evaluation]:
-    """The personalised model and its test, from the `bounded` weights `start` and the round's new moving average."""
-    with repeatable_torch(site.config.threads):
-        classifier = load_classifier(site.architecture, start).to(choose_device(site.config.device))
-        site.personalise(classifier, start, average)
-        return get_tensors(classifier), measure(site.predictor(classifier), test)
-
-
-def require_finite(trained: Tensors, losses: Losses, config: TrainingConfig) -> None:
-    """Raise `TrainingError` if the training with these losses has left a NaN or an infinity in its weights."""
-    for name in sorted(trained):
-        if not is_finite(torch.from_numpy(trained[name])):
-            cause = f"after epoch {len(losses)}: tensor {name} has a NaN or an infinity"
-            raise DivergenceError(diverged(cause, config))
-
-
-def _interpolate(trained: Classifier, start: Tensors, share: float) -> None:
-    """`networks.interpolated` in place, which copies no frozen weights."""
-    for name, tensor in trained.state_dict().items():
-        if tensor.is_floating_point():
-            tensor.lerp_(torch.tensor(start[name], device=tensor.device), 1 - share)
 
 
 def trainable(architecture: Architecture, model: bytes) -> bytes:
@@ -305,18 +139,6 @@ def _fault_of_gpu() -> str | None:
             _log.warning("the GPU isn't used: %s", fault)
         return fault
     return None
-
-
-def learn(
-    model: Classifier | WithPrior,
-    data: LabelledData,
-    config: TrainingConfig,
-    on_progress: ProgressCallback | None = None,
-    *,
-    objective: Objective | None = None,
-) -> Losses:
-    """Do `learning` by itself. `objective(module, inputs, labels)` gives a batch's loss in place of the usual one."""
-    return together([learning(model, data, config, on_progress, objective=objective)])[0]
 
 
 def measure(

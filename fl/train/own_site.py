@@ -5,9 +5,10 @@ They only unpack arguments and pack results. Training is that of `site_round`. I
 
 import json
 import random
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 from math import nan
 from pathlib import Path
 from typing import Any, Protocol, cast
@@ -21,10 +22,11 @@ from bflnode.fl.data.samples import LabelledData, read_npz
 from bflnode.fl.models.architectures import MASKED_BIAS
 from bflnode.fl.models.batches import mixed_precision
 from bflnode.fl.models.inference import as_errors, finite, inference_batch, repeatable_torch, representations
+from bflnode.fl.models.networks import Classifier
 from bflnode.fl.models.own_batches import BatchForm
 from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork
 from bflnode.fl.models.own_scores import ClassScores, as_logits, class_labels, scores_in
-from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluation_of
+from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, evaluation_of
 from bflnode.fl.scoring.metrics import Metrics, metrics_of
 from bflnode.fl.support.characters import is_printable
 from bflnode.fl.support.devices import FIXED_BATCHING, batching
@@ -33,21 +35,12 @@ from bflnode.fl.tensors.weights import Tensors
 
 from .clipping import bounded
 from .fitting import TrainingConfig
-from .interpolation import between
-from .local import (
-    measure,
-    measured_personalisation,
-    measured_start,
-    measured_training,
-    require_finite,
-    trained_update,
-)
+from .local import measure
 from .own_data import batch_order, evaluation_batches, lazy_data
 from .personalisation import MovingAverage
-from .prior import with_site_rates
+from .prior import WithPrior, with_site_rates
 from .settings import SiteTraining
 from .site_round import SiteRound
-from .trainer import together
 
 Response = tuple[dict[str, Any], Tensors]
 
@@ -99,42 +92,36 @@ def run_round(
 ) -> Response:
     """One round, from the bundled models `start`, `before` and `average` to `trained`, `personal` and `average`.
 
-    `settings` has the fields of `SiteTraining`; `share` is as in `measured_round`; `age` is the moving average's.
+    `settings` has the fields of `SiteTraining`; `share` is as in `SiteRound.run`; `age` is the moving average's.
     With `is_consumed`, `tensors` is a dict that is emptied, so that `before` takes no memory during training.
 
     `deferral` has the fields of `own_model.Deferral`, and leaves a classifier's rest to `run_personalisation`.
     """
-    test, train, models = site.data("test"), site.data("train"), unbundled(tensors)
+    current = _site_round(site, settings)
+    models = unbundled(tensors)
     if is_consumed:
         cast(dict[str, Any], tensors).clear()
-    network, start = site.network, _bounded_start(site, models["start"])
-    current = SiteRound(network, train, site.config, SiteTraining(**settings))
-    if (order := batch_order(train)) and order.batch_size != site.config.batch_size:
+    if (order := batch_order(current.data)) and order.batch_size != site.config.batch_size:
         site.warn(f"training uses the DataLoader's batch size {order.batch_size}, not the task's batch_size")
-    if network.head is None:
-        received, _ = evaluate_model(site, models.pop("before", start))
-        reports, outputs = _measured_by_own_loss(site, current, start, received, share)
-        return reports, _in_file_order({"trained": outputs["trained"]} if deferral else outputs)
-    classifier, evaluation = measured_start(current, start, models.get("before"), test)
-    if not site.has_evaluate:
-        models.pop("before", None)
-    after: Evaluation | None = None
-    response: dict[str, Any] = {"post": {"metrics": {}, "samples": 0}}
-    if deferral is None:
-        average = MovingAverage(models["average"], age) if "average" in models else None
-        outputs, losses, after = measured_training(current, classifier, start, test, share=share, average=average)
-    else:
-        trained, losses = trained_update(current, classifier, start)
-        outputs = {"trained": trained}
-        response["generators"] = _generator_states() if deferral["returns_generators"] else ""
-    del classifier  # before another copy is loaded
-    response["training"] = {"metrics": {"loss": losses[-1]}, "samples": len(train)}
-    response["received"] = _with_own_metrics(site, evaluation, lambda: models.get("before", start), current.training)
-    if after is not None:
-        response["post"] = _with_own_metrics(
-            site, after, lambda: outputs.get("personal") or between(start, outputs["trained"], share), current.training
-        )
-    return response, _in_file_order(outputs)
+    logged: dict[str, float] = {}
+    result = current.run(
+        _bounded_start(site, models["start"]),
+        partial(_test_report, site, current.training),
+        before=models.pop("before", None),
+        share=share,
+        average=MovingAverage(models["average"], age) if "average" in models else None,
+        defers_personalisation=deferral is not None,
+        test_changes_module=site.has_evaluate or site.network.head is None,
+        on_trained=lambda module: logged.update(_logged(site, cast(OwnClassifier, module))),
+    )
+    response: dict[str, Any] = {
+        "received": result.received,
+        "training": {"metrics": logged | {"loss": result.losses[-1]}, "samples": len(current.data)},
+        "post": result.post or {"metrics": {}, "samples": 0},
+    }
+    if result.post is None and deferral and deferral["returns_generators"]:
+        response["generators"] = _generator_states()
+    return response, _in_file_order({"trained": result.trained, **({} if deferral else result.state)})
 
 
 def run_personalisation(site: OwnSite, tensors: Tensors, *, settings: dict[str, Any], generators: str) -> Response:
@@ -142,14 +129,19 @@ def run_personalisation(site: OwnSite, tensors: Tensors, *, settings: dict[str, 
 
     `generators` is from that round's response. The passes over augmented data then draw the numbers that follow.
     """
-    test, train, models = site.data("test"), site.data("train"), unbundled(tensors)
-    current = SiteRound(site.network, train, site.config, SiteTraining(**settings))
-    start = bounded(site.network, models["start"])
+    current = _site_round(site, settings)
+    models = unbundled(tensors)
     if generators:
         _restore_generators(generators)
-    personal, evaluation = measured_personalisation(current, start, models["average"], test)
-    report = _with_own_metrics(site, evaluation, lambda: personal, current.training)
+    test = partial(_test_report, site, current.training)
+    personal, report = current.run_personalisation(models["start"], models["average"], test)
     return report, _in_file_order({"personal": personal})
+
+
+def _site_round(site: OwnSite, settings: dict[str, Any]) -> SiteRound:
+    site.data("test")  # loading a split seeds the generators, and completes `site.network`
+    train = site.data("train")
+    return SiteRound(site.network, train, site.config, SiteTraining(**settings))
 
 
 def _generator_states() -> str:
@@ -165,29 +157,29 @@ def _restore_generators(text: str) -> None:
     torch.set_rng_state(torch.tensor(of_torch, dtype=torch.uint8))
 
 
-def _with_own_metrics(
-    site: OwnSite, evaluation: Evaluation, weights: Callable[[], Tensors], training: SiteTraining
-) -> dict[str, Any]:
-    """A classifier's report, with the metrics of any `evaluate`; only that needs the weights."""
-    report = _report(evaluation)
-    if site.has_evaluate:
-        report["metrics"] = _own_metrics(site, _loaded(site, weights()), training) | report["metrics"]
-    return report
-
-
 def evaluate_model(
     site: OwnSite, tensors: Tensors, *, has_prior: bool = False, smooths_rates: bool = False
 ) -> Response:
     """The metrics on the test split, optionally with the class rates of the training split; see `SiteTraining`."""
-    test, module = site.data("test"), _loaded(site, tensors)
-    training = SiteTraining(has_prior=has_prior, smooths_rates=smooths_rates)
+    site.data("test")  # which completes `site.network`
+    module = site.network.with_tensors(bounded(site.network, tensors)).to(site.config.device)
     with repeatable_torch(site.config.threads):
-        metrics = _own_metrics(site, module, training) if site.has_evaluate else {}
-        if site.network.head is None:
-            return {"metrics": own_loss_metrics(module, test, site.network.scores, metrics), "samples": len(test)}, {}
-        model = with_site_rates(module, site.data("train"), smooths_rates=smooths_rates) if has_prior else module
-        report = _report(measure(model, test))
-    return report | {"metrics": metrics | report["metrics"]}, {}
+        return _test_report(site, SiteTraining(has_prior=has_prior, smooths_rates=smooths_rates), module), {}
+
+
+def _test_report(site: OwnSite, training: SiteTraining, module: Classifier) -> dict[str, Any]:
+    """Evaluate a module on the test split, also with the recipe's `evaluate`, which may change it."""
+    assert isinstance(module, OwnClassifier), "the site's network has built it"
+    test = site.data("test")
+    if site.network.head is None:
+        metrics = own_loss_metrics(module, test, site.network.scores, _own_metrics(site, module))
+        return {"metrics": metrics, "samples": len(test)}
+    prior = None
+    if training.has_prior:
+        prior = with_site_rates(module, site.data("train"), smooths_rates=training.smooths_rates)
+    evaluation = measure(module if prior is None else prior, test)
+    metrics = _own_metrics(site, module, prior) | metrics_of(evaluation)
+    return {"metrics": metrics, "samples": evaluation.samples, "evaluation": asdict(evaluation)}
 
 
 def validation_loss(site: OwnSite, tensors: Tensors, *, worst: float = MAX_SAMPLE_LOSS) -> Response:
@@ -286,23 +278,6 @@ def _in_file_order(models: Mapping[str, Tensors]) -> Tensors:
     return bundled({name: dict(sorted(tensors.items())) for name, tensors in models.items()})
 
 
-def _measured_by_own_loss(
-    site: OwnSite, current: SiteRound, start: Tensors, received: dict[str, Any], share: float
-) -> tuple[dict[str, Any], dict[str, Tensors]]:
-    """A round with the user's own loss, which gets no label prior. `received` is the test before training."""
-    module, personalises = _loaded(site, start), current.training.personalises
-    with repeatable_torch(site.config.threads):
-        (outcome,) = together([current.work(module, start)])
-    losses, logged = outcome.losses, _logged(site, module)
-    trained = outcome.trained
-    require_finite(trained, losses, site.config)
-    del module, outcome  # before another copy is loaded
-    post, _ = evaluate_model(site, trained if personalises else between(start, trained, share))
-    outputs = {"trained": trained} | dict.fromkeys(("personal", "average") if personalises else (), trained)
-    training = {"metrics": logged | {"loss": losses[-1]}, "samples": len(current.data)}
-    return {"received": received, "training": training, "post": post}, outputs
-
-
 def _logged(site: OwnSite, module: OwnClassifier) -> Metrics:
     """The values of Lightning's `self.log` that a report can hold. Passes on the stand-in trainer's warning."""
     if "training_step" not in module.hooks.names:
@@ -320,19 +295,12 @@ def _logged(site: OwnSite, module: OwnClassifier) -> Metrics:
     return {name: means[name] for name in kept}
 
 
-def _loaded(site: OwnSite, tensors: Tensors) -> OwnClassifier:
-    return site.network.with_tensors(bounded(site.network, tensors)).to(site.config.device)
-
-
-def _own_metrics(site: OwnSite, module: OwnClassifier, training: SiteTraining) -> Metrics:
-    """The recipe's `evaluate` expects its own class, so a hook adds the prior."""
+def _own_metrics(site: OwnSite, module: OwnClassifier, prior: WithPrior | None = None) -> Metrics:
+    """Call the recipe's `evaluate`, if it has one. It expects its own class, so a hook adds the prior."""
+    if not site.has_evaluate:
+        return {}
     with ExitStack() as hooks, torch.no_grad():
-        if training.has_prior and site.network.head is not None:
-            adjusted = with_site_rates(module, site.data("train"), smooths_rates=training.smooths_rates)
-            log_prior = adjusted.log_prior.clamp(min=MASKED_BIAS)
+        if prior is not None:
+            log_prior = prior.log_prior.clamp(min=MASKED_BIAS)
             hooks.enter_context(module.decision.register_forward_hook(lambda _, __, logits: logits + log_prior))
         return site.own_metrics(module.eval().model)
-
-
-def _report(evaluation: Evaluation) -> dict[str, Any]:
-    return {"metrics": metrics_of(evaluation), "samples": evaluation.samples, "evaluation": asdict(evaluation)}

@@ -20,12 +20,12 @@ from bflnode.fl.loaders.datasets import load_digits
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import measured_round
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
 from bflnode.node.bft import mempool as limits
 from bflnode.node.bft.mempool import Mempool
 from tests.consensus.harness import Harness
+from tests.fl.train.rounds import run_round
 
 CHAIN = ChainId(bytes(32))
 NOBODY = AccountId(bytes([255]) * 32)
@@ -94,7 +94,7 @@ def test_one_client_that_sends_the_largest_numbers_does_not_keep_the_others_from
     rule = AggregationRule(name=PRIOR_ROWS, combination=RobustRule(name=combination), server_step=1.25)
     output = serialize(dict(outputs(rule, contributions, (0,) * 5))[0])
     site = SiteRound(DIGITS, honest.train, TrainingConfig(epochs=1), SiteTraining(has_prior=True))
-    trained = measured_round(site, parse(output, DIGITS.table), honest.test)
+    trained = run_round(site, parse(output, DIGITS.table), honest.test)
     assert all(map(isfinite, trained.losses))
 
 

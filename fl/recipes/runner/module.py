@@ -109,7 +109,9 @@ class ModuleRecipe:
             if self._splits
             else as_given(as_dataset(test, self.network.sample_shape), test, "test")
         )
-        return metric_numbers(self._code.evaluate(model, samples, self._call))
+        metrics = metric_numbers(self._code.evaluate(model, samples, self._call))
+        seed_call(self._call)  # `evaluate` may set a fixed seed, which training must not inherit
+        return metrics
 
     def warn(self, text: str) -> None:
         """Pass a warning to the node's log and status."""

@@ -18,11 +18,11 @@ from bflnode.fl.data.samples import Shard
 from bflnode.fl.loaders.datasets import load_digits
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.arithmetic import mean
-from bflnode.fl.tensors.weights import Tensor, Tensors, parse
+from bflnode.fl.tensors.weights import Tensor, Tensors, parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import measured_round
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
+from tests.fl.train.rounds import run_round
 from tests.waiting import DEADLINE_S
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -189,11 +189,13 @@ def test_more_members_lose_less_of_what_all_have_learnt() -> None:
     parts = [Shard(digits.train.take(np.arange(client, 400, 4)), digits.test) for client in range(4)]
     sent = [
         parse(
-            measured_round(
-                SiteRound(chosen, part.train, TrainingConfig(epochs=2), SiteTraining()),
-                parse(start, chosen.table),
-                part.test,
-            ).model,
+            serialize(
+                run_round(
+                    SiteRound(chosen, part.train, TrainingConfig(epochs=2), SiteTraining()),
+                    parse(start, chosen.table),
+                    part.test,
+                ).trained
+            ),
             chosen.table,
         )
         for part in parts

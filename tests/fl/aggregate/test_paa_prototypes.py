@@ -27,9 +27,9 @@ from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.models.inference import repeatable_torch, representations
 from bflnode.fl.tensors.weights import InvalidWeights, WeightsFault, parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import measured_round
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
+from tests.fl.train.rounds import run_round
 
 LIMITS = SampleLimits(input_shape=(1, 2, 2), classes=3, max_samples=5)
 
@@ -341,11 +341,13 @@ def test_rounding_decides_about_no_trained_models(architecture_id: str, epochs: 
         own = digits.train.take(np.flatnonzero(digits.train.labels % 3 == client)[:200])
         config = TrainingConfig(epochs=epochs, seed=client)
         models.append(
-            measured_round(
-                SiteRound(chosen, own, config, SiteTraining()),
-                parse(chosen.initial_weights(0), chosen.table),
-                digits.test,
-            ).model
+            serialize(
+                run_round(
+                    SiteRound(chosen, own, config, SiteTraining()),
+                    parse(chosen.initial_weights(0), chosen.table),
+                    digits.test,
+                ).trained
+            )
         )
     inputs = digits.test.take(choose_probe(b"seed", digits.test.labels, 16).indices).inputs
     assert not any(unsettled(chosen, models, inputs, 1))

@@ -29,7 +29,7 @@ def rows(count: int) -> LabelledData:
 def gradient_sum(model: Architecture, base: bytes, data: LabelledData) -> torch.Tensor:
     """Recover the sum from a step without noise, which is long enough to be exact beside large weights."""
     config = TrainingConfig(epochs=1, learning_rate=1e6)
-    after = parse(train_privately(model, base, Shard(data, data), config, Privacy(0, b"", COUNT)).model, model.table)
+    after = train_privately(model, base, Shard(data, data), config, Privacy(0, b"", COUNT)).trained
     steps = [(before.astype(float) - after[name]).ravel() for name, before in parse(base, model.table).items()]
     return torch.from_numpy(np.concatenate(steps)) * COUNT / config.learning_rate
 
@@ -77,7 +77,7 @@ def test_an_extreme_unit_of_a_new_class_is_bounded_and_breaks_nothing(
     config = TrainingConfig(epochs=3, learning_rate=1e39)
     result = train_privately(model, base, Shard(data, data), config, Privacy(5, b"secret", COUNT))
     assert result.post is not None
-    assert np.isfinite([*result.losses, result.received_accuracy, result.post.loss]).all()
+    assert np.isfinite([*result.losses, result.received.accuracy, result.post.loss]).all()
 
 
 @pytest.mark.parametrize("name", ["mlp", "cnn", "convnet"])

@@ -12,12 +12,13 @@ from bflnode.fl.dp.dp_sgd import Privacy, train_privately
 from bflnode.fl.loaders.datasets import load_digits
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.models.inference import repeatable_torch
-from bflnode.fl.tensors.weights import parse
+from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import evaluate, measured_round
+from bflnode.fl.train.local import evaluate
 from bflnode.fl.train.prior import fitted_prior
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
+from tests.fl.train.rounds import run_round
 
 STEP = TrainingConfig(epochs=1, learning_rate=0.3)
 OPEN = Privacy(noise=0, secret=b"")
@@ -34,7 +35,7 @@ def table(samples: int, features: int = 3) -> LabelledData:
 def moved(chosen: Architecture, data: LabelledData, privacy: Privacy, config: TrainingConfig = STEP) -> torch.Tensor:
     """All of a model's step, times the samples and by the learning rate: the sum of gradients with its noise."""
     start = chosen.initial_weights(1)
-    trained = train_privately(chosen, start, Shard(data, data), config, privacy).model
+    trained = serialize(train_privately(chosen, start, Shard(data, data), config, privacy).trained)
     steps = [
         before.astype(np.float64) - after
         for before, after in zip(
@@ -113,29 +114,35 @@ def test_digits_are_learnt_with_privacy() -> None:
     )
 
     assert evaluate(chosen, chosen.initial_weights(0), digits.test).accuracy < 0.2
-    assert evaluate(chosen, result.model, digits.test).accuracy > 0.8
+    assert evaluate(chosen, serialize(result.trained), digits.test).accuracy > 0.8
     assert reports == [(step, 30, loss) for step, loss in enumerate(result.losses, start=1)]
-    assert evaluate(chosen, result.model, digits.test, digits.train, is_fitted=True).accuracy == result.post_accuracy
+    assert (
+        evaluate(chosen, serialize(result.trained), digits.test, digits.train, is_fitted=True).accuracy
+        == result.post.accuracy
+    )
 
 
 def test_of_a_model_with_convolutions_only_the_decision_is_trained() -> None:
     """With what it sees already, other digits are told apart in a few steps."""
     digits, chosen = load_digits(), architecture("cnn/1x8x8/10")
     others = digits.train.take(np.flatnonzero(digits.train.labels < 5))
-    start = measured_round(
+    start = run_round(
         SiteRound(chosen, others, TrainingConfig(epochs=5, learning_rate=0.01), SiteTraining()),
         parse(chosen.initial_weights(1), chosen.table),
         others,
     )
     config = TrainingConfig(epochs=30, learning_rate=0.3)
 
-    result = train_privately(chosen, start.model, digits, config, Privacy(20, b"secret"))
+    result = train_privately(chosen, serialize(start.trained), digits, config, Privacy(20, b"secret"))
 
-    before, after = parse(start.model, chosen.table), parse(result.model, chosen.table)
+    before, after = start.trained, result.trained
     changed = {name for name in before if not np.array_equal(before[name], after[name])}
     assert changed == {"decision.bias", "decision.weight"}
-    assert evaluate(chosen, result.model, digits.test).accuracy > 0.6
-    assert evaluate(chosen, result.model, digits.test, digits.train, is_fitted=True).accuracy == result.post_accuracy
+    assert evaluate(chosen, serialize(result.trained), digits.test).accuracy > 0.6
+    assert (
+        evaluate(chosen, serialize(result.trained), digits.test, digits.train, is_fitted=True).accuracy
+        == result.post.accuracy
+    )
 
 
 @pytest.mark.parametrize("ill", [0, 7, 50])
@@ -153,5 +160,7 @@ def test_a_fitted_prior_expects_classes_as_often_as_they_occur(ill: int) -> None
 def test_an_empty_view_gives_a_step_of_noise_alone() -> None:
     chosen, stand_in = architecture("linear/1x1x3/2"), table(1)
     view, start = Shard(stand_in.take(np.arange(0)), stand_in, is_view=True), chosen.initial_weights(1)
-    quiet, noisy = (train_privately(chosen, start, view, STEP, Privacy(noise, b"", 10)).model for noise in (0, 1))
+    quiet, noisy = (
+        serialize(train_privately(chosen, start, view, STEP, Privacy(noise, b"", 10)).trained) for noise in (0, 1)
+    )
     assert quiet == start != noisy

@@ -9,11 +9,11 @@ from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, load_shar
 from bflnode.fl.dp.dp_sgd import Privacy, train_privately
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.support import mapped_arrays
-from bflnode.fl.tensors.weights import parse
+from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import measured_round
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
+from tests.fl.train.rounds import run_round
 
 
 @pytest.fixture(autouse=True)
@@ -37,9 +37,9 @@ def test_training_never_holds_a_copy_of_the_dataset(tmp_path, name, is_private):
     def trained(shard):
         weights, config = model.initial_weights(1), TrainingConfig(epochs=1, device="cpu")
         if is_private:
-            return train_privately(model, weights, shard, config, Privacy(1, b"s", count=10)).model
+            return serialize(train_privately(model, weights, shard, config, Privacy(1, b"s", count=10)).trained)
         site = SiteRound(model, shard.train, config, SiteTraining())
-        return measured_round(site, parse(weights, model.table), shard.test).model
+        return serialize(run_round(site, parse(weights, model.table), shard.test).trained)
 
     shard = stored(tmp_path / "data", 8000)
     expected = trained(shard)

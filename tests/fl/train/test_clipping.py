@@ -7,12 +7,13 @@ from torch import nn
 
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.architectures import architecture
-from bflnode.fl.tensors.weights import parse
+from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.clipping import LARGEST_RECEIVED
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import evaluate, measured_round
+from bflnode.fl.train.local import evaluate
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
+from tests.fl.train.rounds import run_round
 from tests.fl.train.test_own_site import LABELS, ROWS, Site
 from tests.fl.train.test_own_site import _restored_determinism as _restored_determinism
 
@@ -59,12 +60,12 @@ def test_a_built_in_network_is_measured_with_the_variances_of_raw_intensities():
     data = LabelledData(
         60_000 * np.random.default_rng(0).random((8, 1, 16, 16), np.float32), np.arange(8) % 2, ("a", "b")
     )
-    model = measured_round(
-        SiteRound(network, data, config, SiteTraining()), parse(network.initial_weights(0), network.table), data
-    ).model
+    model = serialize(
+        run_round(
+            SiteRound(network, data, config, SiteTraining()), parse(network.initial_weights(0), network.table), data
+        ).trained
+    )
     assert (
-        measured_round(
-            SiteRound(network, data, config, SiteTraining()), parse(model, network.table), data
-        ).received.loss
+        run_round(SiteRound(network, data, config, SiteTraining()), parse(model, network.table), data).received.loss
         == evaluate(network, model, data).loss
     )

@@ -17,9 +17,9 @@ from bflnode.fl.support.devices import Batching, batching
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import parse
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import measured_round
 from bflnode.fl.train.settings import REGULARISED, SiteTraining, TrainingOptions
 from bflnode.fl.train.site_round import SiteRound
+from tests.fl.train.rounds import run_round
 from tests.simulated_gpu import Machine
 
 BATCH_SIZE = 8
@@ -195,7 +195,7 @@ def test_a_built_in_network_trains_on_the_gpu_and_in_mixed_precision(name, perso
     def loss(device, precision):
         config = TrainingConfig(epochs=1, device=device)
         with batching(Batching(config.batch_size, precision=precision)):
-            return measured_round(
+            return run_round(
                 SiteRound(network, shard.train, config, SiteTraining(has_prior=True, personalises=personalises)),
                 start,
                 shard.test,

@@ -13,9 +13,10 @@ from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import Tensor, parse, serialize
 from bflnode.fl.train import local as training
 from bflnode.fl.train.fitting import DivergenceError, TrainingConfig, TrainingError
-from bflnode.fl.train.local import evaluate, measured_round
+from bflnode.fl.train.local import evaluate
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
+from tests.fl.train.rounds import run_round
 
 DIGITS = architecture("mlp/1x8x8/10")
 TINY = architecture("mlp/1x1x2/2")
@@ -45,34 +46,30 @@ def tiny_data(rows: list[list[float]], labels: list[int]) -> LabelledData:
 
 def test_training_on_the_digits_learns_them(digits: Shard) -> None:
     reports: list[tuple[int, int, float]] = []
-    result = measured_round(
+    result = run_round(
         SiteRound(DIGITS, digits.train, TrainingConfig(epochs=20), SiteTraining()),
         parse(DIGITS.initial_weights(0), DIGITS.table),
         digits.test,
-        lambda epoch, epochs, loss: reports.append((epoch, epochs, loss)),
+        on_progress=lambda epoch, epochs, loss: reports.append((epoch, epochs, loss)),
     )
-    assert result.received_accuracy < 0.3
-    assert result.post_accuracy > 0.9
-    assert result.samples == len(digits.train)
-    assert result.seconds > 0.0
+    assert result.received.accuracy < 0.3
+    assert result.post.accuracy > 0.9
     assert reports == [(epoch, 20, loss) for epoch, loss in enumerate(result.losses, start=1)]
     assert result.losses[-1] < result.losses[0] / 5
-    assert evaluate(DIGITS, result.model, digits.test).accuracy == result.post_accuracy
+    assert evaluate(DIGITS, serialize(result.trained), digits.test).accuracy == result.post.accuracy
 
 
 def test_an_interpolation_is_measured_after_training_and_is_not_what_comes_back(digits: Shard) -> None:
     base, config = DIGITS.initial_weights(0), TrainingConfig(epochs=3)
 
-    halfway = measured_round(
+    halfway = run_round(
         SiteRound(DIGITS, digits.train, config, SiteTraining()), parse(base, DIGITS.table), digits.test, share=0.5
     )
 
-    trained = measured_round(
-        SiteRound(DIGITS, digits.train, config, SiteTraining()), parse(base, DIGITS.table), digits.test
-    )
-    middle = mean([parse(model, DIGITS.table) for model in (base, trained.model)], [1, 1])
-    assert halfway.model == trained.model
-    assert halfway.post_accuracy == evaluate(DIGITS, serialize(middle), digits.test).accuracy != trained.post_accuracy
+    trained = run_round(SiteRound(DIGITS, digits.train, config, SiteTraining()), parse(base, DIGITS.table), digits.test)
+    middle = mean([parse(model, DIGITS.table) for model in (base, serialize(trained.trained))], [1, 1])
+    assert serialize(halfway.trained) == serialize(trained.trained)
+    assert halfway.post.accuracy == evaluate(DIGITS, serialize(middle), digits.test).accuracy != trained.post.accuracy
 
 
 @pytest.mark.parametrize("architecture_id", ["mlp/1x8x8/10", "cnn/1x8x8/10", "convnet/1x8x8/10", "resnet18/1x8x8/10"])
@@ -82,11 +79,13 @@ def test_same_seed_gives_the_same_bytes_and_another_seed_others(digits: Shard, a
     shard = Shard(digits.train.take(np.arange(9)), digits.test.take(np.arange(3)))
 
     def trained(seed: int) -> bytes:
-        return measured_round(
-            SiteRound(described, shard.train, TrainingConfig(epochs=1, batch_size=4, seed=seed), SiteTraining()),
-            parse(base, described.table),
-            shard.test,
-        ).model
+        return serialize(
+            run_round(
+                SiteRound(described, shard.train, TrainingConfig(epochs=1, batch_size=4, seed=seed), SiteTraining()),
+                parse(base, described.table),
+                shard.test,
+            ).trained
+        )
 
     first = trained(1)
     torch.rand(3)  # moves the global generator, on which nothing may depend
@@ -98,7 +97,7 @@ def test_global_settings_and_generator_are_left_alone(digits: Shard) -> None:
     state, threads = torch.random.get_rng_state(), torch.get_num_threads()
     deterministic = torch.are_deterministic_algorithms_enabled()
     shard = Shard(digits.train.take(np.arange(70)), digits.test)
-    measured_round(
+    run_round(
         SiteRound(DIGITS, shard.train, TrainingConfig(epochs=1, threads=2), SiteTraining()),
         parse(DIGITS.initial_weights(0), DIGITS.table),
         shard.test,
@@ -114,12 +113,12 @@ def test_batch_of_one_sample_does_not_break_batchnorm(digits: Shard, samples: in
     described = architecture("resnet18/1x8x8/10")
     shard = Shard(digits.train.take(np.arange(samples)), digits.test.take(np.arange(3)))
     config = TrainingConfig(epochs=1, batch_size=batch_size)
-    result = measured_round(
+    result = run_round(
         SiteRound(described, shard.train, config, SiteTraining()),
         parse(described.initial_weights(0), described.table),
         shard.test,
     )
-    before, after = parse(described.initial_weights(0), described.table), parse(result.model, described.table)
+    before, after = parse(described.initial_weights(0), described.table), result.trained
     assert not np.array_equal(before["decision.weight"], after["decision.weight"])
     assert after["representation.bn1.num_batches_tracked"] == (1 if samples == 9 else 0)
 
@@ -128,9 +127,9 @@ def test_sgd_step_is_the_hand_worked_one() -> None:
     """One sample (1, 0) of class 1: logits (1, 0), so d loss / d bias = (p, -p) with p = e / (e + 1)."""
     data = tiny_data([[1.0, 0.0]], [1])
     config = TrainingConfig(optimiser="sgd", learning_rate=0.5, epochs=1)
-    result = measured_round(SiteRound(TINY, data, config, SiteTraining()), parse(tiny_model(), TINY.table), data)
+    result = run_round(SiteRound(TINY, data, config, SiteTraining()), parse(tiny_model(), TINY.table), data)
     probability = np.e / (np.e + 1)
-    bias = parse(result.model, TINY.table)["decision.bias"]
+    bias = result.trained["decision.bias"]
     np.testing.assert_allclose(bias, [-0.5 * probability, 0.5 * probability], rtol=1e-6)
     assert result.losses == pytest.approx((-np.log(1 - probability),))
 
@@ -142,7 +141,7 @@ def test_diverged_training_is_an_error_and_never_a_model() -> None:
         DivergenceError,
         match=r"training diverged: in epoch \d of 3 the loss is \w+; lower the learning rate \(1e\+30\)",
     ):
-        measured_round(SiteRound(TINY, data, config, SiteTraining()), parse(tiny_model(), TINY.table), data)
+        run_round(SiteRound(TINY, data, config, SiteTraining()), parse(tiny_model(), TINY.table), data)
 
 
 def test_model_that_overflows_in_the_last_step_is_an_error_too() -> None:
@@ -151,7 +150,7 @@ def test_model_that_overflows_in_the_last_step_is_an_error_too() -> None:
     base = tiny_model(decision__weight=np.eye(2, 64) * 1e-10)
     config = TrainingConfig(optimiser="sgd", learning_rate=1e35, epochs=1)
     with pytest.raises(DivergenceError, match=r"training diverged: after epoch 1: tensor .* has a NaN or an infinity"):
-        measured_round(SiteRound(TINY, data, config, SiteTraining()), parse(base, TINY.table), data)
+        run_round(SiteRound(TINY, data, config, SiteTraining()), parse(base, TINY.table), data)
 
 
 def test_a_client_that_is_sure_of_all_its_labels_sends_a_model_of_its_own() -> None:
@@ -159,11 +158,11 @@ def test_a_client_that_is_sure_of_all_its_labels_sends_a_model_of_its_own() -> N
     data = tiny_data([[1.0, 0.0], [0.0, 1.0]], [0, 1])
     sure = tiny_model(decision__weight=np.eye(2, 64) * 1e3)
 
-    trained = measured_round(SiteRound(TINY, data, TrainingConfig(), SiteTraining()), parse(sure, TINY.table), data)
+    trained = run_round(SiteRound(TINY, data, TrainingConfig(), SiteTraining()), parse(sure, TINY.table), data)
 
     assert evaluate(TINY, sure, data).loss == 0
-    assert trained.model != sure
-    assert trained.post_accuracy == 1.0
+    assert serialize(trained.trained) != sure
+    assert trained.post.accuracy == 1.0
 
 
 def test_exception_in_the_progress_callback_ends_training(digits: Shard) -> None:
@@ -174,11 +173,11 @@ def test_exception_in_the_progress_callback_ends_training(digits: Shard) -> None
         raise StopError
 
     with pytest.raises(StopError):
-        measured_round(
+        run_round(
             SiteRound(DIGITS, digits.train, TrainingConfig(), SiteTraining()),
             parse(DIGITS.initial_weights(0), DIGITS.table),
             digits.test,
-            stop,
+            on_progress=stop,
         )
 
 
@@ -241,7 +240,7 @@ def test_bytes_and_floats_of_the_same_images_evaluate_alike() -> None:
 def test_data_of_another_task_is_refused(digits: Shard) -> None:
     fashion = architecture("cnn/1x28x28/10")
     with pytest.raises(TrainingError) as raised:
-        measured_round(
+        run_round(
             SiteRound(fashion, digits.train, TrainingConfig(), SiteTraining()),
             parse(fashion.initial_weights(0), fashion.table),
             digits.test,
@@ -275,7 +274,7 @@ def test_missing_gpu_is_a_clear_error(digits: Shard, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(training, "_fault_of_gpu", training._fault_of_gpu.__wrapped__)
     monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
     with pytest.raises(TrainingError, match="torch finds no usable GPU: use auto or cpu"):
-        measured_round(
+        run_round(
             SiteRound(DIGITS, digits.train, TrainingConfig(device="cuda"), SiteTraining()),
             parse(DIGITS.initial_weights(0), DIGITS.table),
             digits.test,
@@ -302,13 +301,14 @@ def test_a_gpu_that_torch_has_no_kernels_for_leaves_training_to_the_cpu(
 def test_training_on_a_gpu_is_repeatable(digits: Shard, architecture_id: str) -> None:
     described = architecture(architecture_id)
     base, config = described.initial_weights(0), TrainingConfig(epochs=2, device="cuda")
-    assert (
-        measured_round(
+    assert serialize(
+        run_round(
             SiteRound(described, digits.train, config, SiteTraining()), parse(base, described.table), digits.test
-        ).model
-        == measured_round(
+        ).trained
+    ) == serialize(
+        run_round(
             SiteRound(described, digits.train, config, SiteTraining()), parse(base, described.table), digits.test
-        ).model
+        ).trained
     )
 
 
@@ -319,9 +319,11 @@ def test_mean_of_skewed_clients_beats_chance_on_everybodys_data(digits: Shard) -
     for number in range(3):
         config = TrainingConfig(seed=number, learning_rate=0.005)
         models = [
-            measured_round(
-                SiteRound(DIGITS, shard.train, config, SiteTraining()), parse(model, DIGITS.table), shard.test
-            ).model
+            serialize(
+                run_round(
+                    SiteRound(DIGITS, shard.train, config, SiteTraining()), parse(model, DIGITS.table), shard.test
+                ).trained
+            )
             for shard in shards
         ]
         model = serialize(mean([parse(trained, DIGITS.table) for trained in models], [1] * len(models)))

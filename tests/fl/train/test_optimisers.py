@@ -63,12 +63,12 @@ def test_training_imports_no_compiler(tmp_path: Path) -> None:
         "from bflnode.fl.models.architectures import architecture\n"
         "from bflnode.fl.data.samples import LabelledData\n"
         "from bflnode.fl.tensors.weights import parse\n"
-        "from bflnode.fl.train.local import SiteRound, TrainingConfig, measured_round\n"
+        "from bflnode.fl.train.site_round import SiteRound, TrainingConfig\n"
         "from bflnode.fl.train.settings import SiteTraining\n"
         "chosen = architecture('cnn/1x8x8/2')\n"
         "data = LabelledData(np.zeros((4, 1, 8, 8), np.float32), np.array([0, 1, 0, 1]), ('a', 'b'))\n"
         "site = SiteRound(chosen, data, TrainingConfig(epochs=1), SiteTraining())\n"
-        "measured_round(site, parse(chosen.initial_weights(1), chosen.table), data)\n"
+        "site.run(parse(chosen.initial_weights(1), chosen.table), site.test_on(data))\n"
         "print(*({'torch._dynamo', 'torch._inductor', 'sympy', 'torchvision'} & sys.modules.keys()))"
     )
     command = [ready_python(), "-P", tmp_path / "program.py"]

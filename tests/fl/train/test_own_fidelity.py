@@ -15,12 +15,17 @@ from torch.utils.data import DataLoader, TensorDataset, WeightedRandomSampler
 from bflnode.consensus.codec.types import MAX_CLASSES
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import MAX_HEAD_CLASSES, ModuleSpec
+from bflnode.fl.data.samples import Shard
+from bflnode.fl.methods.fedrod import FedRod
+from bflnode.fl.methods.method import ClientContext
 from bflnode.fl.models import inference, own_factory
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.models.own_network import own_network
 from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.support.seeding import seeded
 from bflnode.fl.tensors.bundles import bundled, unbundled
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.own_data import lazy_data
 from tests.strict_gpu import StrictGpu
 
 from .test_own_contract import EPOCHS, RATE, Task, X, Y, mlp
@@ -278,6 +283,21 @@ def test_balanced_batches_get_no_label_prior_and_so_equal_a_plain_loop(tmp_path,
     task.weights = personal
     risks = (task.delivered().classifier(ROWS) + torch.tensor([0.9, 0.1]).log()).softmax(1)[:, 1]
     assert risks.mean().item() == pytest.approx(0.1, abs=0.05)
+
+
+def test_fedrod_adds_no_label_prior_to_balanced_batches():
+    def loader():
+        return DataLoader(TensorDataset(ROWS, RARE), **repeated())
+
+    network = own_network(SimpleNamespace(build_model=mlp))
+    data = lazy_data(loader(), network)
+    config = TrainingConfig(learning_rate=RATE, epochs=EPOCHS, device="cpu")
+    start = network.initial_tensors(1)
+    client = ClientContext(
+        client=0, round=1, architecture=network, shard=Shard(data, data), config=config, received=start
+    )
+    sent = {name: torch.from_numpy(tensor) for name, tensor in FedRod().train(client).sent.items()}
+    torch.testing.assert_close(sent, dict(plain_rounds(mlp, adam, loader()).state_dict()), rtol=1e-3, atol=1e-4)
 
 
 @pytest.mark.parametrize("names", [{}, {"HEAD": "2"}])

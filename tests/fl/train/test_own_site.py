@@ -20,11 +20,11 @@ from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.recipes.runner.module import ModuleRecipe
 from bflnode.fl.tensors.bundles import bundled, unbundled
-from bflnode.fl.tensors.weights import parse
+from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import measured_round
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
+from tests.fl.train.rounds import run_round
 
 LABELS = torch.arange(33) % 2  # the last batch has one sample, and the site lacks class 2
 ROWS = torch.randn(33, 4, generator=torch.Generator().manual_seed(0)) + 4 * LABELS[:, None]
@@ -103,10 +103,14 @@ def test_a_copy_of_a_built_in_network_gets_its_update_and_personalised_model():
     own = own_network(SimpleNamespace(build_model=lambda: built_in.load(weights))).checked(shard.train.inputs)
     start, config = parse(weights, own.table), TrainingConfig(epochs=2, device="cpu")
     ours, theirs = (
-        measured_round(SiteRound(one, shard.train, config, SiteTraining(**DEFAULT_METHOD)), start, shard.test)
+        run_round(SiteRound(one, shard.train, config, SiteTraining(**DEFAULT_METHOD)), start, shard.test)
         for one in (own, built_in)
     )
-    assert (ours.model, ours.personal, own.roles) == (theirs.model, theirs.personal, built_in.roles)
+    assert (serialize(ours.trained), serialize(ours.state["personal"]), own.roles) == (
+        serialize(theirs.trained),
+        serialize(theirs.state["personal"]),
+        built_in.roles,
+    )
 
 
 @pytest.mark.parametrize(
@@ -157,6 +161,33 @@ def test_the_recipes_own_metrics_rate_the_same_model_as_bflnodes(tmp_path):
     response, _ = Site(tmp_path, evaluate=evaluate).train()
     for stage in ("received", "post"):
         assert response[stage]["metrics"]["own"] == pytest.approx(response[stage]["metrics"]["loss"], abs=1e-6)
+
+
+def test_an_evaluate_that_changes_the_model_and_sets_a_seed_affects_no_training(tmp_path):
+    def evaluate(model, data, config):
+        torch.manual_seed(0)
+        model.requires_grad_(False).half()
+        return {"own": 1}
+
+    (plain, expected), (response, models) = (
+        Site(tmp_path, build_model=frozen_backbone, evaluate=function).train() for function in (None, evaluate)
+    )
+    np.testing.assert_equal(models, expected)
+    assert response["post"]["metrics"] == plain["post"]["metrics"] | {"own": 1}
+
+
+@pytest.mark.parametrize(
+    ("functions", "expected"),
+    [({}, 1), ({"evaluate": lambda *_: {"own": 1}}, 2), ({"loss": nn.CrossEntropyLoss()}, 3)],
+    ids=["classifier", "evaluate", "own loss"],
+)
+def test_a_round_builds_another_model_only_to_keep_the_users_tests_apart(tmp_path, functions, expected):
+    builds = []
+    site = Site(tmp_path, build_model=lambda: builds.append(1) or nn.Linear(4, 3), **functions)
+    site.train()  # the first round also tries the model
+    builds.clear()
+    site.train()
+    assert len(builds) == expected
 
 
 def test_smoothed_rates_give_an_absent_class_a_probability_in_all_metrics(tmp_path):

@@ -18,10 +18,11 @@ from bflnode.fl.scoring.decision_rule import prediction_of
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig, TrainingError
-from bflnode.fl.train.local import evaluate, measured_round
+from bflnode.fl.train.local import evaluate
 from bflnode.fl.train.prior import with_prior
 from bflnode.fl.train.settings import SiteTraining
 from bflnode.fl.train.site_round import SiteRound
+from tests.fl.train.rounds import run_round
 
 TINY = architecture("mlp/1x1x2/3")
 INITIAL = TINY.initial_weights(0)
@@ -51,7 +52,7 @@ def test_training_with_the_prior_sends_what_the_experiments_method_sends() -> No
             )
         )
 
-    with_it = measured_round(
+    with_it = run_round(
         SiteRound(TINY, shard.train, config, SiteTraining(has_prior=True)),
         parse(INITIAL, TINY.table),
         shard.test,
@@ -59,14 +60,16 @@ def test_training_with_the_prior_sends_what_the_experiments_method_sends() -> No
     )
 
     assert (
-        with_it.model
+        serialize(with_it.trained)
         == serialize(dict(update.sent))
-        != measured_round(
-            SiteRound(TINY, shard.train, config, SiteTraining()), parse(INITIAL, TINY.table), shard.test
-        ).model
+        != serialize(
+            run_round(
+                SiteRound(TINY, shard.train, config, SiteTraining()), parse(INITIAL, TINY.table), shard.test
+            ).trained
+        )
     )
-    assert with_it.received_accuracy == evaluate(TINY, INITIAL, shard.test, shard.train).accuracy
-    row = parse(with_it.model, TINY.table)["decision.weight"][2]
+    assert with_it.received.accuracy == evaluate(TINY, INITIAL, shard.test, shard.train).accuracy
+    row = with_it.trained["decision.weight"][2]
     assert row.tolist() == parse(INITIAL, TINY.table)["decision.weight"][2].tolist(), "an absent class has no gradient"
 
 
@@ -102,15 +105,15 @@ def test_a_client_with_one_class_sends_a_model_of_its_own(name: str, samples: in
     digits = architecture(f"{name}/1x8x8/10")
     shard, initial = digits_of([3], samples), digits.initial_weights(0)
 
-    trained = measured_round(
+    trained = run_round(
         SiteRound(digits, shard.train, TrainingConfig(), SiteTraining(has_prior=True)),
         parse(initial, digits.table),
         shard.test,
     )
 
-    assert trained.model != initial
+    assert serialize(trained.trained) != initial
     assert trained.losses == (0.0,) * 5
-    assert trained.post_accuracy == trained.received_accuracy == 1.0, "its prior knows that there is no other class"
+    assert trained.post.accuracy == trained.received.accuracy == 1.0, "its prior knows that there is no other class"
 
 
 def test_the_shared_model_learns_the_class_of_a_client_that_has_no_other_and_keeps_the_rest() -> None:
@@ -123,11 +126,13 @@ def test_the_shared_model_learns_the_class_of_a_client_that_has_no_other_and_kee
         contributions = [
             Contribution(
                 sent=parse(
-                    measured_round(
-                        SiteRound(DIGITS, shard.train, config, SiteTraining(has_prior=True)),
-                        parse(model, DIGITS.table),
-                        shard.test,
-                    ).model,
+                    serialize(
+                        run_round(
+                            SiteRound(DIGITS, shard.train, config, SiteTraining(has_prior=True)),
+                            parse(model, DIGITS.table),
+                            shard.test,
+                        ).trained
+                    ),
                     DIGITS.table,
                 ),
                 received=received,

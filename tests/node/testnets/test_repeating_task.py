@@ -9,13 +9,14 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tensors.weights import parse
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import SiteRound, measured_round
 from bflnode.fl.train.settings import SiteTraining
+from bflnode.fl.train.site_round import SiteRound
 from bflnode.node.sync.weak_subjectivity import SHORTEST_BOND_MS
 from bflnode.node.testnets.demo import live_options
 from bflnode.node.testnets.homes import local_parameters, make_testnet
 from bflnode.node.testnets.task import task_settings
 from bflnode.storage.blob_store import BlobStore
+from tests.fl.train.rounds import run_round
 
 
 @pytest.mark.slow
@@ -26,7 +27,7 @@ def test_the_seed_of_a_task_changes_its_training_by_more_than_rounding(tmp_path)
     configs = [TrainingConfig(batch_size=task.batch_size, seed=seed, device="cpu") for seed in (1, 2)]
     network = architecture(task.architecture)
     sites = (SiteRound(network, shard.train, config, SiteTraining()) for config in configs)
-    first, second = (measured_round(site, parse(initial, network.table), shard.test).losses for site in sites)
+    first, second = (run_round(site, parse(initial, network.table), shard.test).losses for site in sites)
     assert first != pytest.approx(second, abs=1e-4)
 
 

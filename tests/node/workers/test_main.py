@@ -143,7 +143,15 @@ async def test_training_improves_the_model_and_reports_both_accuracies(
 
 async def test_training_reports_its_progress(trainer: WorkerHandle, files: Path, tmp_path: Path) -> None:
     seen: list[tuple[float, str]] = []
-    await trainer.run(train_job(files, tmp_path / "trained", epochs=100), lambda *progress: seen.append(progress))
+    scope = trio.CancelScope()
+
+    def note(fraction: float, text: str) -> None:
+        seen.append((fraction, text))
+        if len(seen) == 2:
+            scope.cancel()
+
+    with scope:
+        await trainer.run(train_job(files, tmp_path / "trained", epochs=10_000), note)
 
     fractions = [fraction for fraction, _ in seen]
     assert fractions

@@ -14,12 +14,12 @@ from bflnode.fl.recipes.installation import RecipeConfig
 from bflnode.fl.recipes.learner import describe, stop_processes, trial
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import measured_round
 from bflnode.fl.train.personalisation import MovingAverage
 from bflnode.fl.train.settings import TrainingOptions
 from bflnode.fl.train.site_round import SiteRound
 from bflnode.node.workers.handlers import run_job
 from bflnode.node.workers.jobs import LookAhead, PersonalFiles, PersonalJob, RecipeRun, TrainJob
+from tests.fl.train.rounds import run_round
 
 pytestmark = pytest.mark.slow
 
@@ -138,9 +138,12 @@ def test_the_two_steps_give_the_bits_of_the_undivided_round_that_experiments_run
     job = later_round(network.id, map(network.initial_weights, range(3)), ahead=None)
     base, previous = (parse(Path(name).read_bytes(), network.table) for name in ("base", "previous"))
     site = SiteRound(network, shard.train, TrainingConfig(epochs=1, batch_size=16, seed=5), TRAINING)
-    expected = measured_round(site, base, shard.test, average=MovingAverage(previous, 2))
+    expected = run_round(site, base, shard.test, average=MovingAverage(previous, 2))
     files, _, post, _ = in_one_job(job)
-    assert (files, post) == ([expected.model, expected.personal, expected.average], expected.post)
+    assert (files, post) == (
+        [serialize(expected.trained), serialize(expected.state["personal"]), serialize(expected.state["average"])],
+        expected.post,
+    )
     assert not Path("update.trained").exists()
 
 

@@ -348,8 +348,8 @@ class RecipeStore:
         data = recipe_input(dataset)
         return self._run_once(installation, lambda: class_counts(installation, data, RecipeConfig(device="cpu")))
 
-    def check_splits(self, installation: Installation, dataset: Path) -> None:
-        """Check the result of `load_data` on a task's file, as `add` does for a folder; raises `RecipeFailedError`."""
+    def check_site(self, installation: Installation, dataset: Path) -> None:
+        """Check a task's file and an optimiser step on it, as `add` does for a folder; raises `RecipeFailedError`."""
         if recipe_input(dataset) == dataset:
             self._run_once(installation, lambda: count_samples(installation, dataset, self._config()))
 

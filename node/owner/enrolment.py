@@ -284,8 +284,9 @@ def _recipe_histogram(gate: Gate, task: TaskView, name: str) -> tuple[int, ...]:
         require_built(gate, task, name)
     data = gate.task_data(Event.COUNT, task, name).path
     stored = summary(data) if task.profile.takes_imported_data else None
-    if stored is None and describes_module(task.terms):
-        recipes.check_splits(_installation(gate, task, name), data)
+    # A testnet's publisher has tried the model on its imported data, which saves each site an import of torch.
+    if describes_module(task.terms) and (stored is None or not gate.store.home.is_in_testnet()):
+        recipes.check_site(_installation(gate, task, name), data)
     if not task.profile.publishes_class_counts:
         if stored is not None and stored.label_names and not stored.has_classes:  # the model may skip unlabelled rows
             samples = sum(recipes.class_counts(_installation(gate, task, name), data))

@@ -15,7 +15,7 @@ import pytest
 from bflnode.consensus.chain.terms import RecipeTraining
 from bflnode.consensus.state.tables import PARTICIPANTS, participant_key
 from bflnode.fl.data.manifest import ModuleSpec, TaskManifest
-from bflnode.fl.tensors.weights import serialize
+from bflnode.fl.tensors.weights import DType, TensorSpec, serialize
 from bflnode.node.ingest.recipe_sandbox import ModelBuildError
 from bflnode.node.ingest.recipes import RecipeFailedError, RecipeStore
 from bflnode.node.owner.approvals import Choices, prepare_approval
@@ -183,3 +183,37 @@ def test_a_site_whose_file_gives_overlapping_splits_does_not_register(tmp_path):
     with_loop(site, ModuleSpec(loads_data=True))
     with pytest.raises(RecipeFailedError, match="unusable model or dataset"):
         site.register(1, "digits")
+
+
+CACHED_WITH_CLOSURE = """
+import functools
+from torch import nn
+
+@functools.cache
+def build_model():
+    model = nn.Sequential(nn.Flatten(), nn.Linear(64, 10))
+    weight = model[1].weight
+    weight.register_hook(lambda gradient: gradient + weight.detach())
+    return model
+"""
+
+
+@pytest.mark.slow
+def test_a_site_with_imported_data_does_not_register_for_a_model_whose_copy_trains_differently(tmp_path):
+    site = RecipeSite(tmp_path)
+    (site.code / "recipe.py").write_text(CACHED_WITH_CLOSURE)
+    site.command("data", "add", "digits", "digits")
+    site.allow("digits")
+    module = ModuleSpec(head=("1.weight", "1.bias"), classes=10, input_shape=(1, 8, 8))
+    tensors = (TensorSpec("1.weight", DType.F32, (10, 64)), TensorSpec("1.bias", DType.F32, (10,)))
+    spec = replace(tiny_spec(site.code), tensors=tensors, module=module)
+    manifest = BlobStore(site.home.blobs).put(TaskManifest(recipe=spec).to_bytes())
+    site.change(
+        1,
+        specification=replace(site.task(1).specification, architecture=spec.architecture_id, classes=10),
+        terms=replace(site.task(1).terms, manifest=manifest, recipe_training=RecipeTraining.MODULE_ON_IMPORTS),
+    )
+    with pytest.raises(RecipeFailedError, match="unusable model or dataset"):
+        site.register(1, "digits")
+    [log] = site.recipes.place(spec.architecture_id).glob("logs/*.log")
+    assert "trains 1.weight differently" in log.read_text()

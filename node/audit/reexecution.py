@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from math import inf
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar, cast
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import Aggregation, SettledClient, SettledRound
@@ -26,7 +26,16 @@ from bflnode.fl.recipes import RecipeError
 from bflnode.node.task_profile import defines_inputs
 from bflnode.node.workers.aggregation.coalitions import UnusableError, coalitions_job, open_validation, round_files
 from bflnode.node.workers.aggregation.schemes import Paths, RoundInputs, RoundScheme, round_scheme, wrong_measurement
-from bflnode.node.workers.jobs import CoalitionsJob, JobWith, MatrixJob, MatrixResult, RecipeRun
+from bflnode.node.workers.handle import JobError, WorkerError
+from bflnode.node.workers.jobs import (
+    CoalitionsJob,
+    JobWith,
+    MatrixJob,
+    MatrixResult,
+    RecipeRun,
+    RefusalReason,
+    UnsettledJob,
+)
 from bflnode.storage.blob_files import StagedBlob
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import CorruptBlobError, MissingError, from_os_error
@@ -35,6 +44,12 @@ from .recipes import NotRecomputedError
 
 _ModelJob = TypeVar("_ModelJob", MatrixJob, CoalitionsJob)
 _Result = TypeVar("_Result")
+
+_MODEL_JOBS = (MatrixJob, UnsettledJob, CoalitionsJob)
+"""The jobs that import torch to run a built-in network."""
+
+RunInWorker = Callable[[JobWith[Any]], object]
+"""Runs a job in another process, and returns its result; raises `WorkerError`."""
 
 
 class Check(StrEnum):
@@ -102,6 +117,7 @@ class _Audit:
     blobs: BlobStore
     manifest: BlobId = field(default=NO_BLOB, kw_only=True)
     find_recipe: Callable[[TaskModel], RecipeRun] | None = field(default=None, kw_only=True)
+    run_in_worker: RunInWorker | None = field(default=None, kw_only=True)
 
     @property
     def _runs_recipe(self) -> bool:
@@ -156,6 +172,13 @@ class _Audit:
         from bflnode.node.workers.handlers import run_job
 
         try:
+            if self.run_in_worker and isinstance(job, _MODEL_JOBS) and not self._runs_recipe:
+                try:
+                    return cast(_Result, self.run_in_worker(job))
+                except WorkerError as error:
+                    # Bad input is run again here, because the worker does not tell a wrong model from a failing disk.
+                    if not (isinstance(error, JobError) and error.reason is RefusalReason.BAD_INPUT):
+                        raise NotRecomputedError(str(error)) from error
             return run_job(job, lambda _fraction, _note: None, threads=1)
         except RecipeError as error:
             raise NotRecomputedError(str(error)) from error

@@ -103,6 +103,7 @@ class WorkerPool(JobRunner):
         gpus: the GPUs, shared with the node's other workers.
 
     Attributes:
+        start: also starts workers outside the pool, with the node's version of the code.
         needs_warm_up: the process that had imported torch may have been stopped.
     """
 
@@ -117,7 +118,7 @@ class WorkerPool(JobRunner):
         self.gpus = gpus or Gpus()
         self.needs_warm_up = False
         self._directory = run_directory
-        self._start = start
+        self.start = start
         self._stack = stack
         self._members = [_Member(make_worker(run_directory, start, stack, self.gpus))]
         self._lanes = {lane: trio.Semaphore(parallel_jobs) for lane in Lane}
@@ -237,7 +238,7 @@ class WorkerPool(JobRunner):
     def _add_member(self) -> _Member:
         directory = self._directory / f"worker-{len(self._members)}"
         try:
-            self._members.append(_Member(make_worker(directory, self._start, self._stack, self.gpus)))
+            self._members.append(_Member(make_worker(directory, self.start, self._stack, self.gpus)))
         except OSError as error:
             raise WorkerError(f"cannot start another worker process in {directory}: {error}") from error
         return self._members[-1]

@@ -6,7 +6,14 @@ from collections.abc import Iterator
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.tables.readers.gaps import CODE_QUESTION, CODES, codes_among, missing_line
+from bflnode.fl.tables.readers.gaps import (
+    CODE_QUESTION,
+    CODES,
+    UNLIKE_OTHERS,
+    codes_among,
+    missing_line,
+    outlying_codes,
+)
 from bflnode.fl.tables.schemas.columns import DATE, NumberColumn, text_of
 from bflnode.fl.tables.schemas.derived import operands
 from bflnode.fl.tables.schemas.findings import (
@@ -89,12 +96,14 @@ def check_numbers(table: Table, found: Translated, schema: Schema, mapping: Colu
     codes = new | suspected
     if codes:
         counts = {text_of(code): count for code, count in codes.items()}
-        text = f"has {counts_text(counts)}, far from all other values. Is that {CODE_QUESTION}"
+        text = f"has {counts_text(counts)}, {UNLIKE_OTHERS}. Is that {CODE_QUESTION}"
         is_likely = bool(suspected) or any(is_likely_code(code, count, table.rows) for code, count in new.items())
         is_serious = is_likely if schema.version > 1 else are_many(sum(new.values()), len(numbers))
         if not (may_refuse and (new or is_serious)):
             text += " It counts as a real value unless the column mapping file has this line:"
         is_safe = all(not PLAUSIBLE_CODES[0] < code < PLAUSIBLE_CODES[1] if code else is_zero_safe for code in codes)
+        # A frequent code among the other values may be real, such as a price or the cap of a scale.
+        is_safe &= codes.keys().isdisjoint(dict(outliers).keys() - dict(outlying_codes(own) if is_open else ()).keys())
         lines = (missing_line(own.name, counts),)
         if operands(own.name):  # `missing` applies only to the file's own columns
             lines = tuple(mapping_line("value", name, "", code) for code in counts)
@@ -197,6 +206,9 @@ def _check_unit(
         line = f"{mapping_line('factor', name, 1)[:-1]}…"
         text += f". If it is in another unit, write {line} with the exact conversion factor"
         text += ": the ratio of these typical values is too rough for that" * bool(ratio) + f". {keep}"
+        low, high = column.clipping_range(schema.clip)
+        if not is_training and len(numbers) < guessing.FEW and low <= median <= high and not (is_rescaled or stated):
+            return  # a few records in the tail of a skewed distribution
         is_serious = is_training and len(numbers) >= guessing.FEW and (is_far or is_rescaled)
         yield (UnitFinding if is_far or is_rescaled else WeakUnitFinding)(name, text, is_serious=is_serious)
     elif stated and column.unit and unit_key(stated) != unit_key(column.unit):

@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,6 +16,15 @@ CODES = frozenset(
 
 FAR = 3
 """A code is suspect if it is so many times as large as all other numbers."""
+
+LARGE = 90
+"""Smaller codes, such as 9, are common values of a scale, and its most frequent one is no outlier."""
+
+NEIGHBOURS = 10
+"""A code is also suspect if it has more rows than so many of the nearest other values have together."""
+
+UNLIKE_OTHERS = "unlike the other values"
+"""Describes the results of `codes_among`."""
 
 SPREADSHEET_DAYS = (5_000, 60_000)
 """Years 1913 to 2064, counted in days since 1900."""
@@ -53,7 +62,7 @@ def ask_about_gaps(
         codes: as `codes_among` has them.
     """
     parts = [about_strays] * bool(strays)
-    parts += [f"{code:.0f} occurs {count} times, far from all other values" for code, count in codes]
+    parts += [f"{code:.0f} occurs {count} times, {UNLIKE_OTHERS}" for code, count in codes]
     if parts:
         line = missing_line(name, [*strays, *(f"{code:.0f}" for code, _ in codes)])
         question = f"{name}: {'; '.join(parts)}. Is that {CODE_QUESTION}"
@@ -84,13 +93,33 @@ def ask_about_days(column: Column, remarks: Remarks) -> None:
 
 
 def codes_among(column: Column) -> list[tuple[float, int]]:
+    """A column's suspected missing value codes, each with its number of rows."""
+    return list((dict(outlying_codes(column)) | dict(_spikes(column))).items())
+
+
+def _spikes(column: Column) -> Iterator[tuple[float, int]]:
+    """Codes that are much more frequent than their neighbours, such as 999 among measurements that reach 900."""
+    numbers = column.numbers
+    assert numbers is not None, "categories have no numbers"
+    lowest, highest = (end.reduce(numbers, initial=0) for end in (np.fmin, np.fmax))
+    for code in sorted(code for code in CODES if abs(code) > LARGE and lowest <= code <= highest):
+        if (count := int(np.count_nonzero(numbers == code))) <= NEIGHBOURS:
+            continue
+        values, counts = np.unique(numbers[np.isfinite(numbers)], return_counts=True)
+        is_other = (np.abs(values) <= LARGE) | ~np.isin(values, list(CODES))
+        nearest = counts[is_other][np.argsort(np.abs(values[is_other] - code), kind="stable")[:NEIGHBOURS]]
+        if len(nearest) == NEIGHBOURS and count > nearest.sum():
+            yield code, count
+
+
+def outlying_codes(column: Column) -> list[tuple[float, int]]:
     """Codes at either end of a column that stand more than once, far from the rest; and how often."""
     assert column.numbers is not None, "categories have no numbers"
     if CODES.isdisjoint(end.reduce(column.numbers, initial=0) for end in (np.fmin, np.fmax)):
         return []
     known = column.numbers[~np.isnan(column.numbers)]
     rest, high, low = known, list[float](), list[float]()
-    while len(rest) and rest.max() > 90 and rest.max() in CODES:
+    while len(rest) and rest.max() > LARGE and rest.max() in CODES:
         high.append(float(rest.max()))
         rest = rest[rest != high[-1]]
     while len(rest) and rest.min() in CODES and rest.min() < 0:

@@ -143,11 +143,35 @@ def test_a_code_for_missing_comes_with_the_line_that_settles_it(code: int, tmp_p
     file.write_text("".join(f"{','.join(map(str, row))}\n" for row in rows))
 
     (finding,) = checked(read_table(file), SCHEMA).findings
-    assert finding.text == f"has '{code}' in 20 rows, far from all other values. Is that a missing value code?"
+    assert finding.text == f"has '{code}' in 20 rows, unlike the other values. Is that a missing value code?"
     assert finding.is_serious
 
     answers = add_to_mapping(tmp_path / "site.toml", finding.answers)
     assert not checked(read_table(file, answers.reading), SCHEMA, answers).findings
+
+
+@pytest.mark.parametrize(("code", "highest"), [(999, 884), (999, 1200), (99, 400), (-99, 400)])
+def test_a_frequent_code_among_the_measurements_stops_the_table_and_is_never_assumed(code: int, highest: int) -> None:
+    schema = replace(SCHEMA, columns=(NumberColumn(name="level", centre=90, scale=50),))
+    measured = [highest, -3, *np.linspace(40, 140, 43).round().tolist()]
+    assert checked(table_of(ill=["no", "yes"] * 23, level=[code, *measured]), schema).findings == ()
+
+    (finding,) = checked(table_of(ill=["no", "yes"] * 30, level=[code] * 15 + measured), schema).findings
+
+    assert (finding.answers, finding.is_serious, finding.is_safe) == ((f'missing.level = ["{code}"]',), True, False)
+
+
+def test_a_frequent_value_with_frequent_neighbours_is_no_code() -> None:
+    schema = replace(SCHEMA, columns=(NumberColumn(name="saturation", centre=97, scale=5),))
+    values = [*range(85, 101), *[97, 98, 99, 99, 100] * 20]
+    assert checked(table_of(ill=["no", "yes"] * 58, saturation=values), schema).findings == ()
+
+
+@pytest.mark.parametrize(("kappa", "is_reported"), [(3.4, False), (34, True)])
+def test_one_record_in_the_tail_suggests_no_other_unit(kappa: float, is_reported: bool) -> None:
+    schema = replace(SCHEMA, columns=(NumberColumn(name="kappa", centre=1.25, scale=0.5),))
+    findings = checked(table_of(kappa=[kappa]), schema, ColumnMapping(column={"ill": ""})).findings
+    assert any(finding.column == "kappa" for finding in findings) == is_reported
 
 
 @pytest.mark.parametrize("is_last", [True, False])

@@ -11,7 +11,7 @@ import numpy as np
 
 from bflnode.fl.data.class_names import number_of, unknown
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.tables.checks.mapped_cells import without_cells
+from bflnode.fl.tables.checks.mapped_cells import anonymous_filters, without_cells
 from bflnode.fl.tables.schemas.labels import LabelRules, read_labels
 from bflnode.fl.tables.schemas.mapping import NO_UNIT, declares_no_unit
 from bflnode.fl.tables.schemas.persons import BLANK, hash_identifiers
@@ -188,7 +188,10 @@ def _from_table(
     listing.stated_unit = options.unit or mapping.unit
     if not (unit or listing.stated_unit) and layout.has_patients:
         notes.append("the table has no patient column, so each image is its own privacy unit: name one with --unit")
-    listing.unit, listing.notes, listing._mapping = unit, notes, without_cells(mapping._text)
+    listing.unit, listing.notes = unit, notes
+    if unit:
+        table = replace(table, unit=unit, units=hash_identifiers(table.column(unit)))
+    listing._mapping = without_cells(mapping._text, kept_filters=anonymous_filters(table, mapping))
     read = (table.path.name, mapping_name(PurePosixPath(table.path.name)).name)
     listing.others = [name for name in listing.others if name.name not in read]
     return placed if any(one.part for one in placed.values()) else _split_by_folders(listing.path, placed)

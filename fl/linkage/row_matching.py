@@ -7,7 +7,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, Shard, input_digests
 from bflnode.fl.data.splitting import all_records, held_out, split_mark
-from bflnode.fl.tables.checks.mapped_cells import orphaned_cells, without_cells
+from bflnode.fl.tables.checks.mapped_cells import orphaned_cells, stored_anonymous_filters, without_cells
 from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.values.table import Column, Kind
 
@@ -77,7 +77,7 @@ def is_renumbered(known: People, other: People) -> bool:
 def without_rows(shard: Shard, is_removed: Sequence[bool]) -> Shard:
     """A dataset without these rows of `all_records`; the others keep their order and their side of the split.
 
-    Its column mapping loses the cells that only these rows have, its comments and the values of `leave_out`.
+    Its column mapping loses the cells that only these rows have, its comments, and filters that may name people.
 
     Raises:
         DatasetError: no training row would remain.
@@ -91,7 +91,9 @@ def without_rows(shard: Shard, is_removed: Sequence[bool]) -> Shard:
         test=held_out(shard).take(test) if len(test) else shard.train.take(train[:1]),
         split=split_mark(shard.split, has_test_rows=bool(len(test))),
     )
-    return replace(kept, answers=without_cells(shard.answers, orphaned_cells(shard, kept)))
+    return replace(
+        kept, answers=without_cells(shard.answers, orphaned_cells(shard, kept), stored_anonymous_filters(shard))
+    )
 
 
 def _comparable_values(known: People, searched: People) -> tuple[Tokens, Tokens] | None:

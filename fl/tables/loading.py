@@ -16,7 +16,7 @@ from bflnode.fl.support.progress import Progress, silent
 
 from .checks import time_zones
 from .checks.checking import Checked, checked
-from .checks.mapped_cells import match_cells, without_cells
+from .checks.mapped_cells import anonymous_filters, match_cells, without_cells
 from .checks.parsing import parse_table
 from .checks.questions import log_questions
 from .checks.rules import check_column_rules, check_row_rules
@@ -100,6 +100,7 @@ class SiteTable:
         mapped_cells: `LabelledData.mapped_cells` for the rows of `table`, if it was read with a schema.
         is_unit_found: whether `find_unit` has chosen the table's privacy unit.
         left_out_units: the units of the rows that are left out, if the table has a unit.
+        anonymous_filters: the columns of the `leave_out` rules whose values identify nobody.
     """
 
     table: Table
@@ -110,6 +111,7 @@ class SiteTable:
     mapped_cells: NDArray[np.uint32] | None = field(default=None, compare=False, repr=False)
     is_unit_found: bool = False
     left_out_units: NDArray[np.uint64] | None = field(default=None, compare=False, repr=False)
+    anonymous_filters: tuple[str, ...] = ()
 
     def check(self, schema: Schema) -> Checked:
         """Validate the table against the schema with which it was read, including the findings from reading."""
@@ -273,6 +275,7 @@ def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
         cells = cells[~left_out_rows(whole, mapping)]
     if whole.units is not None and used.rows < whole.rows:
         site = replace(site, left_out_units=whole.units[left_out_rows(whole, mapping)])
+    site = replace(site, anonymous_filters=tuple(anonymous_filters(whole, mapping)))
     return replace(site, table=used, left_out=whole.rows - used.rows, findings=tuple(findings), mapped_cells=cells)
 
 
@@ -344,7 +347,8 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     if schema.is_dictionary:
         if site.left_out:
             _log.warning("%s: %d rows; left out: %d by the column mapping file", path, len(data), site.left_out)
-        return SiteData(data, schema, without_cells(site.answers_text), site.table.unit, 0, *filtered)
+        stored = without_cells(site.answers_text, kept_filters=site.anonymous_filters)
+        return SiteData(data, schema, stored, site.table.unit, 0, *filtered)
     reason = f"without {schema.target}{' (empty, or in no class)' * bool(schema.classes)}"
     is_reported = bool(schema.classes) and unlabelled == sum(unmatched.values())  # by the check of the target
     counts = {reason: 0 if is_reported else unlabelled, "by the column mapping file": site.left_out}

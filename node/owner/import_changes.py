@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from bflnode.fl.data.class_names import number_of
 from bflnode.fl.data.samples import Shard, printable
 from bflnode.fl.linkage.people import People
+from bflnode.fl.tables.schemas.findings import rows_text
 from bflnode.fl.tables.schemas.stored_mapping import filtered_columns
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tables.views.export_changes import (
@@ -151,6 +152,10 @@ class ImportComparison:
         for column, (earlier, later) in export.rewritten.items():
             text = f"{column} would change for {export.changed[column]:,} of {export.known:,} known {known}"
             yield f"values:{column}", f"{text}, such as from {earlier!r} to {later!r}"
+        for column, rows in export.unmasked.items():
+            if column not in export.rewritten:
+                text = f"earlier missing value codes would be real values of {column} in {rows_text(rows)}"
+                yield f"values:{column}", f"{text} (restore their `missing` or `value` line in the column mapping file)"
 
 
 def _present_classes(dataset: Shard) -> tuple[str, ...]:

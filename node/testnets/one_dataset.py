@@ -18,7 +18,7 @@ from bflnode.fl.data.splitting import held_out, split_mark, unit_count
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.support.progress import Progress
-from bflnode.fl.tables.checks.mapped_cells import orphaned_cells, rare_cells, without_cells
+from bflnode.fl.tables.checks.mapped_cells import orphaned_cells, rare_cells, stored_anonymous_filters, without_cells
 from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.draft.outcomes import outcome_candidates
 from bflnode.fl.tables.loading import TableOptions, draft_as_mapped, read_site
@@ -288,7 +288,8 @@ def _parts(whole: Shard, path: Path, options: TestnetOptions, key: bytes) -> Ite
         split = split_mark(whole.split, has_test_rows=bool(len(own.test)))
         part = with_declared_units(replace(whole, train=whole.train.take(own.train), test=test, split=split))
         # A withdrawal finds a person's mapped cells only at the site that has their rows.
-        yield replace(part, answers=without_cells(whole.answers, rare.intersection(orphaned_cells(whole, part))))
+        absent = rare.intersection(orphaned_cells(whole, part))
+        yield replace(part, answers=without_cells(whole.answers, absent, stored_anonymous_filters(whole)))
 
 
 def _counts(homes: Sequence[Home], held: int, notes: Sequence[str]) -> SampleCounts:

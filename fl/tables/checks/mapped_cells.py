@@ -19,16 +19,23 @@ from bflnode.fl.data.splitting import held_out
 from bflnode.fl.support.text_file import decode, parse_toml_text
 from bflnode.fl.tables.schemas.columns import comparable, text_of
 from bflnode.fl.tables.schemas.mapping import ColumnMapping
-from bflnode.fl.tables.schemas.persons import count_persons, identifier_key, likely_persons
+from bflnode.fl.tables.schemas.persons import (
+    count_persons,
+    has_identifier_name,
+    identifier_key,
+    is_personal,
+    likely_persons,
+)
 from bflnode.fl.tables.schemas.schema_text import toml_key, toml_value
 from bflnode.fl.tables.schemas.translation import distinct, matching_labels
 from bflnode.fl.tables.values.cells import is_missing, is_missing_word
-from bflnode.fl.tables.values.table import MIN_PERSONS, Table
+from bflnode.fl.tables.values.table import MIN_PERSONS, Table, name_key
 
 from .guessing import are_synonyms
 
 _SENTINEL = re.compile(r"-[0-9]|-?(?:9{2,}[78]?|8{3,}|7{3,})")
 _SHORT_CODE = re.compile(r".|-?[0-9]{1,3}")
+_CONSENT_WORD = re.compile(r"refused|declined|denied|withdrawn|withdrew|revoked|objected|pending|opt(?:ed)?[ _-]?out")
 _GENERATED_TITLE = re.compile(r"\A# Column mapping file for .*")
 
 
@@ -87,6 +94,43 @@ def _specific(texts: Collection[str]) -> list[str]:
     ]
 
 
+def anonymous_filters(table: Table, mapping: ColumnMapping) -> list[str]:
+    """The columns of the `leave_out` rules that can be stored, given a table with all its rows.
+
+    Each value of such a rule is conventional, or `MIN_PERSONS` persons have it. It is no identifier and no name.
+    """
+
+    def is_anonymous(name: str, value: str) -> bool:
+        column = table.column(name)
+        if is_personal(column) or column.name == table.unit:
+            return not value
+        cells, indices = column.cells()
+        has_value = matching_labels(column, cells, [value])[indices]
+        return _is_conventional(value) or len(np.unique(likely_persons(table)[has_value])) >= MIN_PERSONS
+
+    return [name for name, values in mapping.leave_out.items() if all(is_anonymous(name, one) for one in values)]
+
+
+def stored_anonymous_filters(shard: Shard) -> list[str]:
+    """As `anonymous_filters`, for a dataset, which lacks the rows that were left out.
+
+    The imports of registered tables and labels tables have stored no other rules. Other datasets have their whole
+    mapping, as tables had in early versions, so only conventional values are known to be anonymous.
+    """
+    rules = parse_toml_text(decode(shard.answers)).get("leave_out", {})
+    is_checked = shard.filtered > 0 if shard.is_table else not (shard.schema or shard.text_column)
+
+    def is_anonymous(name: str, value: str) -> bool:
+        names_persons = has_identifier_name(name) or name_key(name) == name_key(shard.unit)
+        return not value if names_persons else is_checked or _is_conventional(value)
+
+    return [name for name, values in rules.items() if all(is_anonymous(name, text_of(one)) for one in values)]
+
+
+def _is_conventional(text: str) -> bool:
+    return not _specific([text]) or _CONSENT_WORD.fullmatch(comparable(text)) is not None
+
+
 def _quoted_cells(mapping: bytes) -> list[MappedCell]:
     document = parse_toml_text(decode(mapping))
     return [
@@ -134,7 +178,9 @@ def orphaned_cells(whole: Shard, part: Shard) -> list[MappedCell]:
 def untraced_entries(shard: Shard) -> list[str]:
     """The names of the stored mapping's parts that match no known row, and so could quote anybody."""
     counts = _person_counts(shard)
-    names = entry_names([cell for cell in _quoted_cells(shard.answers) if not counts[cell.code]])
+    anonymous = {("leave_out", name) for name in stored_anonymous_filters(shard)}
+    cells = [cell for cell in _quoted_cells(shard.answers) if (cell.key, cell.column) not in anonymous]
+    names = entry_names([cell for cell in cells if not counts[cell.code]])
     text = _GENERATED_TITLE.sub("", decode(shard.answers))
     has_comments = text.count("#") > mapping_text(parse_toml_text(text)).count("#")
     return [*names, *["comments"] * has_comments]
@@ -145,11 +191,13 @@ def entry_names(cells: Collection[MappedCell]) -> list[str]:
     return sorted({f"{cell.key}.{toml_key(cell.column)}" for cell in cells})
 
 
-def without_cells(mapping: bytes, cells: Collection[MappedCell] = ()) -> bytes:
-    """A mapping without these cells. Comments and the values of `leave_out` go too, since they may name anybody."""
+def without_cells(mapping: bytes, cells: Collection[MappedCell] = (), kept_filters: Collection[str] = ()) -> bytes:
+    """A mapping without these cells, and without what may name anybody: comments, and the values of other filters."""
     document, omitted = parse_toml_text(decode(mapping)), set(cells)
     if "leave_out" in document:
-        document["leave_out"] = dict.fromkeys(document["leave_out"], ())
+        document["leave_out"] = {
+            name: rule if name in kept_filters else () for name, rule in document["leave_out"].items()
+        }
     for key in ("value", "missing"):
         for column, entry in document.get(key, {}).items():
             kept = [cell for cell in entry if MappedCell(key, column, text_of(cell)) not in omitted]

@@ -136,7 +136,7 @@ def _text(entries: Mapping[tuple[str, ...], Any]) -> bytes:
 
 
 def _is_erased(path: tuple[str, ...], value: object) -> bool:
-    """Registered tables, labels tables and withdrawals keep only the column of a `leave_out` entry."""
+    """Registered tables, labels tables and withdrawals keep only the column of a filter that may name people."""
     return path[0] == LEAVE_OUT and not value
 
 

@@ -2,17 +2,22 @@
 
 from collections import Counter
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.duplicate_rows import Keys, row_keys
-from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, Shard, input_digests, printable
+from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, DatasetError, Shard, input_digests, printable
 from bflnode.fl.data.splitting import held_out
-from bflnode.fl.tables.schemas.columns import CategoryColumn, comparable, text_of
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, comparable, text_of
+from bflnode.fl.tables.schemas.derived import operands
+from bflnode.fl.tables.schemas.mapping import EMPTY_MAPPING, parse_mapping
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.values.numerals import numeral
 from bflnode.fl.tables.values.table import name_key
 
 from .roles import dictionary_of
@@ -42,6 +47,7 @@ class ExportChanges:
         obstacle: why a table's rows could not be paired by person; empty if they were.
         rewritten: the columns in which more values have changed than corrections explain, each with its most frequent
             change as the earlier value and the later one.
+        unmasked: by column, the rows with a value that the earlier export declared as missing, and the later does not.
         rows: the number of the earlier export's records.
         lost_rows: those among them that have no counterpart in the later export.
         renamed_rows: the rows of gone persons that the later export has under a new identifier.
@@ -54,6 +60,7 @@ class ExportChanges:
     uncompared: tuple[str, ...] = ()
     obstacle: str = ""
     rewritten: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    unmasked: Mapping[str, int] = field(default_factory=dict)
     rows: int = 0
     lost_rows: int = 0
     renamed_rows: int = 0
@@ -84,13 +91,19 @@ def exceeds_corrections(affected: int, records: int) -> bool:
 def no_longer_filtered(before: Shard, now: Shard) -> int:
     """The least number of rows that `leave_out` rules had left out, and that now pass them or are not in the file.
 
-    Only the number of those rows is stored. Of the rows that are left out now, those of known persons were not among
-    them. The datasets' `units` must be hashed alike.
+    Only the number of those rows is stored. Of the rows that are left out now, those that a known person has lost were
+    not among them; a filter may concern only some of a person's rows. The datasets' `units` must be hashed alike.
     """
     still_filtered = now.filtered
-    if now.filtered_units is not None and before.train.units is not None and before.test.units is not None:
-        still_filtered -= int(np.isin(now.filtered_units, np.append(before.train.units, before.test.units)).sum())
+    if now.filtered_units is not None:
+        lost = _rows_by_person(before) - _rows_by_person(now)
+        still_filtered -= (lost & Counter(now.filtered_units.tolist())).total()
     return before.filtered - still_filtered
+
+
+def _rows_by_person(shard: Shard) -> Counter[int]:
+    parts = shard.train, held_out(shard)
+    return Counter(unit for part in parts if part.units is not None for unit in part.units.tolist())
 
 
 def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
@@ -117,7 +130,7 @@ def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
     old_persons, new_persons = persons
     old_rows, new_rows = _paired_rows(old_persons, old_keys, new_persons, new_keys)
     owners = old_persons[old_rows]
-    changed, rewritten = {}, {}
+    changed, rewritten, unmasked = {}, {}, {}
     for place, name in enumerate(names):
         earlier, later = old_values[old_rows, place], new_values[new_rows, place]
         is_changed = ~np.isclose(earlier, later, rtol=ROUNDING, atol=0, equal_nan=True)
@@ -126,6 +139,12 @@ def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
         if _is_rewritten(earlier, is_changed, owners):
             stated = old.values([name], old.levels)[old_rows, 0]
             rewritten[name] = _usual_change(stated[is_changed], later[is_changed], old.levels[name], new.levels[name])
+        if codes := old.missing_codes(name) - new.missing_codes(name):
+            # A date or an operand of an expression is not stored as it is written, so only its effect shows.
+            filled = int((np.isnan(earlier) & is_changed).sum())
+            is_many = exceeds_corrections(filled, int(np.isnan(earlier).sum()))
+            if rows := int(np.isin(new_values[:, place], new.stored(name, codes)).sum()) or (filled if is_many else 0):
+                unmasked[name] = rows
     known = len(np.unique(owners))
     gone_keys, added_keys = old_keys[~np.isin(old_persons, owners)], new_keys[~np.isin(new_persons, owners)]
     return ExportChanges(
@@ -136,6 +155,7 @@ def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
         uncompared=tuple(name for name in new.levels if name not in names),
         obstacle=obstacle,
         rewritten=rewritten,
+        unmasked=unmasked,
         rows=len(old_persons),
         lost_rows=len(old_persons) - len(old_rows),
         renamed_rows=int(np.isin(gone_keys, added_keys).sum()) if now.schema else 0,
@@ -229,6 +249,10 @@ class _Export:
 
     def __init__(self, shard: Shard) -> None:
         self._parts = parts = (shard.train, held_out(shard))
+        self._mapping, self._numbers = EMPTY_MAPPING, dict[str, NumberColumn]()
+        with suppress(DatasetError):  # a foreign .npz file may have any text
+            self._mapping = parse_mapping(shard.answers, Path("the stored column mapping"))
+        self._is_table = bool(shard.schema)
         if not shard.schema:
             self.levels, self._places = {LABEL: shard.train.class_names}, {LABEL: 0}
             self._tables = [part.labels[:, None].astype(np.float64) for part in parts]
@@ -236,6 +260,7 @@ class _Export:
         schema = Schema.from_bytes(shard.schema)
         columns = dictionary_of(schema).columns
         self.levels = {one.name: one.levels if isinstance(one, CategoryColumn) else () for one in columns}
+        self._numbers = {one.name: one for one in columns if isinstance(one, NumberColumn)}
         self._places = {column.name: place for place, column in enumerate(schema.columns)}
         self._places |= {schema.target: EXACT_TARGET} | ({schema.time.name: EXACT_TIME} if schema.time else {})
         self._tables = [part.exact for part in parts if part.exact is not None]
@@ -243,6 +268,25 @@ class _Export:
     def units(self) -> Keys:
         """Each row's person."""
         return np.concatenate([part.units for part in self._parts if part.units is not None])
+
+    def missing_codes(self, name: str) -> set[str]:
+        """The cells that the column mapping or the schema declares as missing in a column, in comparable form."""
+        mapping, number = self._mapping, self._numbers.get(name)
+        if self._is_table:
+            source = mapping.column.get(name, name)
+            names, sources = [name], [source, *operands(source), *operands(number.source if number else "")]
+        else:  # the name of the label's column is not stored
+            names, sources = list(mapping.value), list(mapping.reading.missing)
+        codes = [code for source in sources for code in mapping.reading.missing_in(source) or ()]
+        codes += [code for name in names for code, meaning in mapping.value.get(name, {}).items() if not meaning]
+        return set(map(comparable, [*codes, *map(text_of, number.missing if number else ())]))
+
+    def stored(self, name: str, cells: set[str]) -> list[float]:
+        """Those of the `values` of a column that these comparable cells give."""
+        if self.levels[name]:
+            return [index for index, level in enumerate(self.levels[name]) if comparable(level) in cells]
+        factor, offset = self._mapping.factor.get(name, 1.0), self._mapping.offset.get(name, 0.0)
+        return [number.value(".") * factor + offset for number in map(numeral, sorted(cells)) if number is not None]
 
     def values(self, names: list[str], levels: Mapping[str, tuple[str, ...]]) -> _Values:
         """(rows, names): numbers, or indices into the given levels with -1 for a level that they lack."""

@@ -1,6 +1,7 @@
 """A dataset keeps its column mapping when it is replaced, and says what else changes."""
 
 import os
+import re
 import shlex
 from dataclasses import replace
 from pathlib import Path
@@ -9,6 +10,8 @@ import numpy as np
 import pytest
 
 from bflnode.fl.data.samples import concatenated, load_shard, save_shard
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.shared_mapping import shared_mapping
 from bflnode.node.config.home import Home
 from tests.fl.images.test_folder import picture, write_tree
 from tests.node.command_line import complaint, read, run
@@ -141,8 +144,60 @@ def test_changed_columns_are_refused_and_the_advice_keeps_the_other_entries(foun
     assert "Alter" in complaint(run(*add(export("march.csv"))), 1)
 
 
+@pytest.mark.parametrize(
+    ("line", "unit"),
+    [('missing.age = ["55"]', "patient"), ('value.age.55 = ""', "patient"), ("missing.age = [55]", "none")],
+)
+def test_a_lost_missing_value_code_stops_the_import(found, line, unit):
+    found("")
+    others = Path(export("coded.csv")).read_text().replace("P", "Q").replace(".", ".5")
+    write("coded.csv", re.sub(r"(?m)^(Q\d?[12]0),[\d.]+", r"\1,55", others))
+    write("first.toml", line)
+    read(*add("coded.csv", "--schema", "dictionary.toml", "--answers", "first.toml", "--unit", unit, name="coded"))
+
+    message = complaint(run(*add("coded.csv", "--answers", os.devnull, name="coded")), 1)
+
+    assert "earlier missing value codes would be real values of age in 3 rows" in message
+    for equivalent in ('missing.age = ["55"]', 'value.age.55 = ""'):
+        write("moved.toml", equivalent)
+        read(*add("coded.csv", "--answers", "moved.toml", name="coded"))
+    read(*add("coded.csv", "--answers", os.devnull, "--confirm", "values:age", name="coded"))
+
+
+def test_a_filter_that_names_nobody_holds_after_a_withdrawal_and_goes_with_the_dataset(found):
+    home = found()
+    write("other.csv", Path(export("other.csv", 90)).read_text().replace(",no\n", ",unsigned\n"))
+    write("filter.toml", 'leave_out.consent = ["unsigned", "withdrawn", ""]\n')
+    read(*add("other.csv", "--schema", "dictionary.toml", "--answers", "filter.toml", name="other"))
+    assert "leave_out" not in run("data", "withdraw", "P1", "--yes").output
+    write("later.csv", Path(export("later.csv")).read_text().replace(",no\n", ",unsigned\n"))
+
+    read(*add("later.csv", name="other"))
+
+    shard = load_shard(home.data_sets / "other.npz")
+    assert len(shard.train) + len(shard.test) == 107
+    assert "unsigned" not in shared_mapping(shard, Schema.from_bytes(shard.schema))[0]
+    read("data", "remove", "other")
+    assert not [file for file in home.root.rglob("*") if file.is_file() and b"unsigned" in file.read_bytes()]
+
+
+@pytest.mark.parametrize("rule", ['consent = ["no", "asked by Dr Lee"]', 'patient = ["1"]', 'age = ["37.001"]'])
+def test_a_filter_that_may_name_somebody_is_not_stored(found, rule):
+    name = rule.split()[0]
+    assert load_shard(found(f"leave_out.{rule}\n").shard).answers == f"leave_out = {{ {name} = [] }}\n".encode()
+
+
+def test_a_filter_of_single_visits_needs_no_option(found):
+    home = found("")
+    write("visits.toml", CONSENT)
+    for name, rows in (("visits.csv", 150), ("later.csv", 180)):
+        write(name, re.sub(r"(?m)^P(\d*)\d,", r"V\1,", Path(export(name, rows)).read_text()))
+        read(*add(name, "--schema", "dictionary.toml", "--unit", "patient", name="visits"))
+    assert load_shard(home.data_sets / "visits.npz").filtered == 18
+
+
 def test_a_consent_filter_without_its_values_is_refused_until_they_are_filled_in(found, tmp_path):
-    home = found(SWAP + CONSENT)
+    home = found(SWAP + 'leave_out.consent = ["no", "asked by Dr Lee"]\n')
     message = complaint(run(*add(export("december.csv"))), 1)
     assert "the values of leave_out.consent are not stored" in message
     follow(message)
@@ -224,6 +279,15 @@ def test_images_keep_the_mapping_of_their_labels_table(found, tmp_path):
         answer = read(*add("scans", "--labels", f"{name}-labels.csv", name="scans"))
         assert answer["class_names"] == ["crack", "sound"]
     assert answer["warnings"][0] == "the stored column mapping of dataset scans was applied (value.label)"
+    write(
+        "kept-labels.csv", "image,label,ok\n" + "".join(f"{one}.png,{one % 2},{'ny'[one > 0]}\n" for one in range(20))
+    )
+    write("later-labels.csv", Path("kept-labels.csv").read_text())
+    write("kept-labels.toml", 'leave_out.ok = ["n"]\n')
+    for name in ("kept", "later"):
+        read(*add("scans", "--labels", f"{name}-labels.csv", "--outcome", "label", name="filtered"))
+        shard = load_shard(Home(tmp_path / "home").data_sets / "filtered.npz")
+        assert len(shard.train) + len(shard.test) == 19
     write("june-labels.toml", Path("june-labels.toml").read_text() + 'leave_out.image = ["3.png"]\n')
     read(*add("scans", "--labels", "june-labels.csv", name="scans"))
     follow(complaint(run(*add("scans", "--labels", "march-labels.csv", name="scans")), 1))

@@ -32,7 +32,7 @@ from .channel import (
 )
 from .flare_job import Job, Script, read_job
 from .flare_session import Reply, Session
-from .generators import warn_of_reseeding
+from .generators import guarded_seeds
 from .local_tensors import checksum
 
 _WEIGHT = "NUM_STEPS_CURRENT_ROUND"
@@ -258,7 +258,7 @@ class FlareRecipe:
         os.environ.pop("PL_GLOBAL_SEED", None)  # Lightning would return to the script's public seed in every `fit`
         if not is_training:
             return session.answer(script.exchange[task], model)
-        with warn_of_reseeding():
+        with guarded_seeds(config.entropy, may_split=True):
             return session.answer(script.exchange[task], model)
 
     def _params(self, tensors: Arrays, *, is_torch: bool) -> dict[str, Any]:

@@ -26,7 +26,7 @@ from .flower_privacy import SecureAggregationMod, check_unused_servers, forbid_p
 from .flower_probe import confined_declaration
 from .flower_server import NODES, Instruction, Plan, server_plan, weight_key
 from .flower_strategy import declaration
-from .generators import warn_of_reseeding
+from .generators import guarded_seeds
 
 _NOT_IMPLEMENTED = Code.EVALUATE_NOT_IMPLEMENTED.value
 _COUNT = re.compile(r"num[-_](examples|samples)")
@@ -180,7 +180,7 @@ class FlowerRecipe:
         context = Context(1, node, node_config, state, self._run_config(config))
         self._masking.is_published = config.is_published
         seed_call(config)
-        with warn_of_reseeding() if message_type.startswith("train") else nullcontext():
+        with guarded_seeds(config.entropy, may_split=True) if message_type.startswith("train") else nullcontext():
             reply = app(Message(content, node, message_type, group_id=str(config.round)), context)
         if reply.has_error():
             raise Failure(Fault.EXCEPTION, f"The ClientApp replied with an error: {reply.error.reason}")

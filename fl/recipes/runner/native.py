@@ -14,7 +14,7 @@ import numpy as np
 
 from .adapter import Config, check_exchange, exchanged, placeholders, seed_all, seed_call
 from .channel import Arrays, Failure, Fault, OwnedArrays, alert, require_like, warn
-from .generators import warn_of_reseeding
+from .generators import guarded_seeds
 from .library import use_library
 from .local_tensors import (
     LocalTensors,
@@ -135,7 +135,7 @@ class NativeRecipe:
         with (
             self._split(data, "train", config).training(config.state) as samples,
             self._noting_copy(data, samples),
-            warn_of_reseeding(),
+            guarded_seeds(config.entropy),
             warn_of_outside_parameters(self._model) if self._is_module else nullcontext(),
         ):
             result = self._code.train(self._model, _limited(samples, limit), shown or config)

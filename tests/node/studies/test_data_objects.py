@@ -78,7 +78,7 @@ def test_a_trainer_gets_a_dataset_in_the_trial_and_no_advice_about_its_seed(conf
 
     log = capsys.readouterr().err
     assert (report["has_changed"], received) == (True, [(Dataset, given.features, size) for size in (20, 64, 20)])
-    assert (warnings_in(log), log.count("transformers replaces the node's secret seed")) == ([], 1)
+    assert (warnings_in(log), log.count("transformers is mixed with the node's secret seed")) == ([], 1)
 
 
 def test_the_users_call_of_a_librarys_seed_function_is_named_once(config, tmp_path, capsys):
@@ -87,7 +87,7 @@ def test_the_users_call_of_a_librarys_seed_function_is_named_once(config, tmp_pa
     recipe.train(initial, stored(tmp_path, (X, Y)), config)
 
     (warning,) = warnings_in(capsys.readouterr().err)
-    assert warning.startswith("training calls set_seed of transformers, which replaces")
+    assert warning.startswith("training calls set_seed of transformers, but a node mixes")
 
 
 @pytest.mark.slow

@@ -1,7 +1,10 @@
 """A recipe's randomness is secret on a node, and reproducible elsewhere."""
 
 import random
+import runpy
+import sys
 from dataclasses import replace
+from types import ModuleType
 
 import numpy as np
 import pytest
@@ -11,7 +14,7 @@ from bflnode.fl.models.task_model import RecipeModel
 from bflnode.fl.recipes.check import check_recipe
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, trial
-from bflnode.fl.recipes.runner.generators import MT_WORDS, TORCH_STATE_OFFSET, seed_secretly
+from bflnode.fl.recipes.runner.generators import MT_WORDS, TORCH_STATE_OFFSET, guarded_seeds, seed_secretly
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.api.wait_types import job_text
 from bflnode.node.workers.jobs import RecipeRun, TrainJob
@@ -99,7 +102,7 @@ def test_torch_is_seeded_although_training_imports_it_late(data):
 def test_check_warns_of_training_that_sets_its_own_seed(data):
     with trial(tiny_recipe(data.with_name("own"), in_train="np.random.seed(42)")) as installation:
         (warning,) = check_recipe(installation, data, RecipeConfig(), print).warnings
-    assert warning.startswith("training calls numpy.random.seed, which replaces the node's secret seed")
+    assert warning.startswith("training calls numpy.random.seed, but a node mixes that seed with its secret seed")
 
 
 @pytest.mark.slow
@@ -108,3 +111,65 @@ def test_check_warns_only_of_the_recipes_own_seed_in_a_loaders_worker(data):
     with trial(tiny_recipe(data.with_name("own"), in_train=f"import torch\n{loop}")) as installation:
         (warning,) = check_recipe(installation, data, RecipeConfig(), print).warnings
     assert warning.startswith("training calls numpy.random.seed")
+
+
+def test_a_recipes_own_seed_gives_equal_draws_only_within_one_training(data):
+    draws = "np.random.seed(1), np.random.rand(), random.seed(1), random.random()"
+    code = f"import random\nmodel['bias'][:4] = ({draws}, {draws})[1::2]"
+    first, second = biases_on_a_node(data, code, 2)
+    assert (first[:2] == first[2:4]).all()
+    assert (first[:4] != second[:4]).all()
+
+
+@pytest.mark.slow
+def test_a_recipes_own_seed_is_secret_although_training_imports_torch_late(data):
+    first, second = biases_on_a_node(data, "import torch\ntorch.manual_seed(1)\nmodel['bias'][0] = torch.randn(())", 2)
+    assert first[0] != second[0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("source", [torch, torch.random])
+def test_an_imported_seed_function_is_guarded_only_during_training(monkeypatch, source):
+    torch.optim.SGD([torch.ones(1)])  # loads torch._dynamo, which wraps one of the two
+    monkeypatch.setitem(sys.modules, "script", script := ModuleType("script"))
+    script.manual_seed = source.manual_seed
+
+    def noise(seed=0):
+        script.manual_seed(seed)
+        return torch.randn(()).item()
+
+    public = noise()
+    with guarded_seeds("secret"):
+        assert public != noise() == noise() != noise(1)
+        script.manual_seed = kept = torch.manual_seed
+    assert noise() == public
+    script.manual_seed = kept
+    assert noise() == public
+
+
+def test_an_apps_seed_gives_its_split_and_not_the_noise_after_a_backward_pass():
+    def run():
+        torch.manual_seed(0)
+        split = torch.randperm(50).tolist()
+        torch.ones(1, requires_grad=True).sum().backward()
+        first = torch.randn(()).item()
+        torch.manual_seed(0)
+        return split, first, torch.randn(()).item()
+
+    public = run()
+    with guarded_seeds("secret", may_split=True):
+        assert [one == other for one, other in zip(run(), public, strict=True)] == [True, False, False]
+
+
+def test_an_apps_seed_gives_its_synthetic_data_and_not_a_librarys_noise(tmp_path):
+    (library := tmp_path / "site-packages/privacy.py").parent.mkdir()
+    library.write_text("import numpy as np\ndef noise():\n    return np.random.normal()\n")
+    library_noise = runpy.run_path(str(library))["noise"]
+
+    def noise(entropy):
+        with guarded_seeds(entropy, may_split=True):
+            np.random.seed(0)
+            assert np.random.normal() == np.random.RandomState(0).normal()
+            return library_noise()
+
+    assert noise("") == noise("") != noise("secret") != noise("other")

@@ -10,10 +10,13 @@ from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.tables.schemas.mapping import NO_UNIT
 from bflnode.fl.tables.schemas.persons import (
     BLANK,
+    SEARCHED_COLUMNS,
+    SEARCHED_ROWS,
     category_doubt,
     has_identifier_name,
     hash_identifiers,
     unit_candidates,
+    unnamed_identifier,
 )
 from bflnode.fl.tables.values.table import Column, Kind
 
@@ -27,22 +30,40 @@ def find_frame_unit(datasets: Iterable[Any]) -> str:
     """The column or index level that identifies the person in the DataFrames of a program's data; empty if none does.
 
     Raises:
-        DatasetError: there are several `unit_candidates`, or the only one may be a category.
+        DatasetError: the unit is doubtful, as for `find_unit`.
     """
     columns: list[Column] = []
-    for frame in (frame for data in datasets for frame in _frames(data)):
-        levels = ((name, frame.index.get_level_values(name)) for name in frame.index.names if isinstance(name, str))
-        named = (
-            pair for pair in (*levels, *frame.items()) if isinstance(pair[0], str) and has_identifier_name(pair[0])
-        )
-        columns += unit_candidates(_column(cells, name) for name, cells in named)
+    frames = [frame for data in datasets for frame in _frames(data)]
+    for frame in frames:
+        named = _named_cells(frame)
+        columns += unit_candidates(_column(cells, name) for name, cells in named if has_identifier_name(name))
     found = dict.fromkeys(column.name for column in columns)
     remedy = f'give unit="COLUMN", or unit="{NO_UNIT}" if each row is a different person'
     if len(found) > 1:
         raise DatasetError(f"each of the columns {printable(', '.join(found))} may identify the person: {remedy}")
     if columns and (doubt := category_doubt(columns)):
         raise DatasetError(f"{doubt}: {remedy}")
+    for frame in () if columns else frames:
+        named = _named_cells(frame.iloc[:SEARCHED_ROWS, :SEARCHED_COLUMNS])
+        if evidence := unnamed_identifier([_searched_column(cells, name) for name, cells in named]):
+            raise DatasetError(f"{evidence}: {remedy}")
     return next(iter(found), "")
+
+
+def _named_cells(frame: Any) -> list[tuple[str, Any]]:
+    """The index levels and columns that `unit` can name."""
+    levels = ((name, frame.index.get_level_values(name)) for name in frame.index.names if isinstance(name, str))
+    return [(name, cells) for name, cells in (*levels, *frame.items()) if isinstance(name, str)]
+
+
+def _searched_column(cells: Any, name: str) -> Column:
+    """A Series or an Index as a table's reader would give it."""
+    if cells.dtype.kind in "iuf":
+        return Column(name, Kind.NUMBER, cells.to_numpy(np.float64, na_value=np.nan))
+    if cells.dtype.kind == "M":
+        return Column(name, Kind.NUMBER, cells.factorize()[0].astype(np.float64), is_date=True)
+    pairs = zip(cells.tolist(), cells.isna().tolist(), strict=True)
+    return Column(name, Kind.CATEGORY, texts=np.array([None if gap else str(cell) for cell, gap in pairs], object))
 
 
 def _frames(data: Any) -> Iterator[Any]:

@@ -198,8 +198,8 @@ def find_unit(table: Table, variables: Collection[str] = ()) -> str:
         names = printable(", ".join(column.name for column in found))
         raise DatasetError(f"{table.path}: each of the columns {names} may identify the person: {remedy}")
     if not found:
-        if evidence := _unnamed_identifier(table, variables):
-            raise DatasetError(f"{table.path}: {evidence}, so it may identify the person: {remedy}")
+        if evidence := unnamed_identifier(table.columns, variables):
+            raise DatasetError(f"{table.path}: {evidence}: {remedy}")
         return ""
     if table.rows > 1 and len(sorted_distinct(hash_identifiers(found[0]))) == 1:
         raise DatasetError(f"{table.path}: {found[0].name!r} gives all rows to one person: {remedy}")
@@ -217,17 +217,18 @@ def category_doubt(parts: Sequence[Column]) -> str:
     return f"{parts[0].name!r} has only {persons} values in {len(hashes)} rows, so it may be a category and no person"
 
 
-def _unnamed_identifier(table: Table, variables: Collection[str]) -> str:
+def unnamed_identifier(columns: Sequence[Column], variables: Collection[str] = ()) -> str:
     """The evidence for a column of many repeating values that determines other columns; empty if there is none.
 
     It must determine two columns, or one if its name ends like an identifier's. Columns with nearly as many values do
     not count, since a code determines its label, and neither do its own ranges, such as age groups. Copied rows are
     ignored, since in those every column determines all others.
     """
-    taken, columns = set(map(name_key, variables)), table.columns[:SEARCHED_COLUMNS]
-    if not columns or table.rows <= MAX_GROUPS + MIN_REPEATS:
+    taken, columns = set(map(name_key, variables)), columns[:SEARCHED_COLUMNS]
+    indices = [_value_indices(column) for column in columns]
+    if not indices or len(indices[0]) <= MAX_GROUPS + MIN_REPEATS:
         return ""
-    codes = np.stack([_value_indices(column) for column in columns], axis=1)
+    codes = np.stack(indices, axis=1)
     sizes = codes.max(axis=0) + 1
     chance = np.array([np.square(np.unique(one, return_counts=True)[1] / len(one)).sum() for one in codes.T])
     for place, column in enumerate(columns):
@@ -244,7 +245,7 @@ def _unnamed_identifier(table: Table, variables: Collection[str]) -> str:
         is_stable = (repeats.mean(axis=0) >= STABLE_SHARE) & (chance <= MAX_CHANCE) & is_attribute
         if is_stable.sum() >= (1 if _NUMBER_NAME.fullmatch(_letters(column.name)) else 2):
             stable = printable(", ".join(columns[other].name for other in np.flatnonzero(is_stable)))
-            return f"{column.name!r} repeats, and its rows agree in {stable}"
+            return f"{column.name!r} repeats, and its rows agree in {stable}, so it may identify the person"
     return ""
 
 

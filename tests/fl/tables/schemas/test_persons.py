@@ -110,3 +110,12 @@ def test_a_guessed_unit_with_few_values_and_many_rows_each_needs_a_decision() ->
     with pytest.raises(DatasetError, match=r'has only 10 values in 400 rows.*unit="none"'):
         find_frame_unit([(pd.DataFrame(visits("subject_name", 40)), [0] * 400)])
     assert find_unit(table_of(**visits("subject_name"))) == "subject_name"
+
+
+@pytest.mark.parametrize("is_index", [False, True])
+def test_a_repeating_column_of_a_data_frame_needs_a_decision_too(is_index: bool) -> None:
+    frame = pd.DataFrame(visits("RID")).astype({"age": "Int64", "sex": "category"})
+    frame["seen"] = pd.date_range("2026-01-01", periods=400)
+    with pytest.raises(DatasetError, match=r"'RID' repeats, and its rows agree in age, sex.*unit=\"none\""):
+        find_frame_unit([(frame.set_index("RID") if is_index else frame, [0] * 400)])
+    assert find_frame_unit([(frame.drop(columns="RID"), [0] * 400)]) == ""

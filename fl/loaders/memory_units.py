@@ -59,7 +59,8 @@ def _named_cells(frame: Any) -> list[tuple[str, Any]]:
 def _searched_column(cells: Any, name: str) -> Column:
     """A Series or an Index as a table's reader would give it."""
     if cells.dtype.kind in "iuf":
-        return Column(name, Kind.NUMBER, cells.to_numpy(np.float64, na_value=np.nan))
+        numbers = cells.to_numpy(np.float64, na_value=np.nan)
+        return Column(name, Kind.NUMBER, np.where(np.isfinite(numbers), numbers, np.nan))
     if cells.dtype.kind == "M":
         return Column(name, Kind.NUMBER, cells.factorize()[0].astype(np.float64), is_date=True)
     pairs = zip(cells.tolist(), cells.isna().tolist(), strict=True)

@@ -243,10 +243,16 @@ def unnamed_identifier(columns: Sequence[Column], variables: Collection[str] = (
             continue
         is_attribute = (sizes < STABLE_SHARE * sizes[place]) & ((~is_equal).sum(axis=0) > sizes)
         is_stable = (repeats.mean(axis=0) >= STABLE_SHARE) & (chance <= MAX_CHANCE) & is_attribute
-        if is_stable.sum() >= (1 if _NUMBER_NAME.fullmatch(_letters(column.name)) else 2):
+        attributes = {_variable_name(columns[other].name, sizes[other]) for other in np.flatnonzero(is_stable)}
+        if len(attributes) >= (1 if _NUMBER_NAME.fullmatch(_letters(column.name)) else 2):
             stable = printable(", ".join(columns[other].name for other in np.flatnonzero(is_stable)))
             return f"{column.name!r} repeats, and its rows agree in {stable}, so it may identify the person"
     return ""
+
+
+def _variable_name(name: str, values: int) -> str:
+    """A column's name, which one-hot columns such as `country_UK` and `country_US` share."""
+    return name.rsplit("_", 1)[0] if values <= 2 else name
 
 
 def _value_indices(column: Column) -> NDArray[np.intp]:

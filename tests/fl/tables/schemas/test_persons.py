@@ -119,3 +119,8 @@ def test_a_repeating_column_of_a_data_frame_needs_a_decision_too(is_index: bool)
     with pytest.raises(DatasetError, match=r"'RID' repeats, and its rows agree in age, sex.*unit=\"none\""):
         find_frame_unit([(frame.set_index("RID") if is_index else frame, [0] * 400)])
     assert find_frame_unit([(frame.drop(columns="RID"), [0] * 400)]) == ""
+
+
+def test_one_hot_columns_count_as_one_attribute() -> None:
+    frame = pd.get_dummies(pd.DataFrame(visits("ward")).drop(columns="age"))
+    assert find_frame_unit([(frame, [0] * 400)]) == ""

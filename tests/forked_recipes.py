@@ -1,28 +1,28 @@
-"""Forks the recipes that use torch from a process that has imported it, which saves each about seven CPU seconds.
+"""Gives every process of the tests a fork server for recipes, which the product has only in a testnet.
 
-This holds in the test process and in every node, worker and program of the fork server. A recipe still gets a new
-interpreter in the sandbox, with another Python, and if it does not mention torch.
-
-So that this applies to them, testnets, experiments and drafts use no sandbox here unless they ask for it.
+That server is itself a fork of `ready_python`, which saves it about seven CPU seconds. So that recipes can be forked,
+testnets, experiments and drafts use no sandbox here unless they ask for it.
 """
 
-import subprocess
-from types import SimpleNamespace
+from contextvars import ContextVar
+from dataclasses import replace
 
 from bflnode.fl.recipes import process
 from bflnode.node.config import default_sandbox
+from bflnode.node.workers import recipe_forks
+from bflnode.node.workers.recipe_forks import fork_recipe
+from tests.fork_server import fork_server
 from tests.ready_python import REAL_PYTHON, RECIPE_IMPORTS, ready_python
 
 
 def fork_recipes():
     """Apply this to the present process and its forks."""
     default_sandbox.IS_DEFAULT = False
-    process.subprocess = SimpleNamespace(**vars(subprocess) | {"Popen": _start_supervisor})
+    recipe_forks.fork_recipe = _fork_at_once
+    process.RECIPE_FORK = ContextVar("recipe_fork", default=lambda start: _fork_at_once(fork_server().client, start))
 
 
-def _start_supervisor(command, *, cwd, **options):
-    place = command.index(str(cwd)) + 1  # the recipe's own command follows its work folder
-    uses_torch = any(b"torch" in source.read_bytes() for source in (cwd / "recipe").rglob("*.py"))
-    if uses_torch and command[place] in (REAL_PYTHON, ready_python()):
-        command = [*command[:place], ready_python(*RECIPE_IMPORTS), *command[place + 1 :]]
-    return subprocess.Popen(command, cwd=cwd, **options)
+def _fork_at_once(launcher, start):
+    if start.python in (REAL_PYTHON, ready_python()):
+        start = replace(start, python=ready_python(*RECIPE_IMPORTS))
+    return fork_recipe(launcher, start)

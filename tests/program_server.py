@@ -155,9 +155,9 @@ def _become(python: str, arguments: Sequence[str], folder: str, environment: Map
     named = [path for path in environment.get("PYTHONPATH", "").split(os.pathsep) if path]
     sys.path[:] = [*named, *(path for path in sys.path if path not in (*named, *OWN_PATHS))]
     sys.executable, subprocess.Popen = python, _Popen  # type: ignore[misc]
-    if arguments[0] == "-u":  # a recipe's runner, which is in the working directory
+    if arguments[0] == "-u":  # a recipe's fork server, or its runner, which is in the working directory
         del arguments[0]
-        sys.path.insert(0, folder)
+        sys.path[:0] = [folder] if arguments[0] == "-m" else []
         sys.stdout.reconfigure(write_through=True)
     if arguments[0] == "-m":
         sys.argv = arguments[1:]

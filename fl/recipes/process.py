@@ -8,9 +8,12 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
+from contextvars import ContextVar
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, Protocol
 
 from .folder import recipe_digest
 from .installation import Installation, RecipeConfig, RecipeError
@@ -36,6 +39,39 @@ _RUNNER = "bflnode_runner"
 _MALLOC_TUNABLES = f"glibc.malloc.hugetlb=1:glibc.malloc.mmap_threshold={2**25}:glibc.malloc.trim_threshold={2**40}"
 """Training frees and allocates its gradients in every step. So the heap takes blocks up to glibc's limit, keeps its
 free pages until the runner releases them, and uses transparent huge pages: that removes nearly all page faults."""
+
+_IMPORTS_TORCH = re.compile(rb"^(from|import( [\w. ]+,)*) torch\b", re.MULTILINE)
+
+_SETS_VARIABLES = re.compile(rb"environ(\[.*\] *=[^=]| *\|=|\.(setdefault|update|pop))|putenv|load_dotenv")
+
+
+@dataclass(frozen=True, slots=True)
+class RunnerStart:
+    """The start of `python -u -m ARGUMENTS` in the folder `work`, with the descriptors of its input and output."""
+
+    python: str
+    arguments: tuple[str, ...]
+    work: Path
+    variables: Mapping[str, str]
+    channel: int
+    log: int
+
+
+class Supervisor(Protocol):
+    """The part of `subprocess.Popen` that controls a recipe's supervisor."""
+
+    def poll(self) -> int | None:
+        """The exit status, or None while it runs."""
+
+    def terminate(self) -> None:
+        """Send SIGTERM."""
+
+    def wait(self, timeout: float) -> int | None:
+        """Wait for its end, at most so many seconds."""
+
+
+RECIPE_FORK: ContextVar[Callable[[RunnerStart], Supervisor | None] | None] = ContextVar("recipe_fork", default=None)
+"""Starts a recipe from a `fork_server`, or returns None. A sandbox, and another Python, never come from there."""
 
 
 def interpreter(python: str | Path | None) -> str:
@@ -77,17 +113,10 @@ class RecipeProcess:
                 )
             ours, theirs = socket.socketpair()
             self._channel = Channel(cleanup.enter_context(ours))
-            supervisor = [sys.executable, "-I", "-S", str(here / "supervisor.py"), str(os.getpid()), str(work)]
             with theirs:
-                self._supervisor = subprocess.Popen(
-                    [*supervisor, *command, "-u", "-m", _RUNNER, str(1.1 * IDLE_S)],
-                    stdin=theirs.fileno(),
-                    stdout=log,
-                    stderr=log,
-                    cwd=work,
-                    env=variables,
-                    start_new_session=True,
-                )
+                arguments = (_RUNNER, str(1.1 * IDLE_S))
+                start = RunnerStart(python, arguments, work, variables, theirs.fileno(), log.fileno())
+                self._supervisor = _start_supervisor(command, start)
             self._cleanup = cleanup.pop_all()
         self._skips_evaluation = False
         self._used_at = time.monotonic()
@@ -135,7 +164,30 @@ class RecipeProcess:
         with self._cleanup, suppress(subprocess.TimeoutExpired):
             self._supervisor.terminate()
             self._supervisor.wait(STOP_S)
-        return self._supervisor.returncode
+        return self._supervisor.poll()
+
+
+def _start_supervisor(command: list[str], start: RunnerStart) -> Supervisor:
+    fork = RECIPE_FORK.get()
+    if fork and command == [sys.executable] and _may_preload_torch(start.work / "recipe") and (forked := fork(start)):
+        return forked
+    script = Path(__file__).with_name("supervisor.py")
+    supervisor = [sys.executable, "-I", "-S", str(script), str(os.getpid()), str(start.work)]
+    return subprocess.Popen(
+        [*supervisor, *command, "-u", "-m", *start.arguments],
+        stdin=start.channel,
+        stdout=start.log,
+        stderr=start.log,
+        cwd=start.work,
+        env=start.variables,
+        start_new_session=True,
+    )
+
+
+def _may_preload_torch(folder: Path) -> bool:
+    """Whether a recipe imports torch anyway, and sets no environment variable, which that import might read."""
+    sources = [path.read_bytes() for path in folder.rglob("*.py") if path.is_file()]
+    return any(map(_IMPORTS_TORCH.search, sources)) and not any(map(_SETS_VARIABLES.search, sources))
 
 
 def inherited_variables() -> dict[str, str]:

@@ -10,6 +10,7 @@ import os
 import shutil
 import signal
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -21,15 +22,27 @@ TRACEBACK_S = 1.0
 
 _PR_SET_CHILD_SUBREAPER = 36
 
+_SIGNALS = (signal.SIGTERM, signal.SIGCHLD)
 
-def supervise(parent: int, command: list[str]) -> int:
-    """Run the command until it ends or must end, and return its exit status."""
+
+def prepare() -> None:
+    """Make this process a supervisor. Its child must then unblock all signals, and lead a process group."""
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)  # orphaned descendants become our children
-    signals = {signal.SIGTERM, signal.SIGCHLD}
-    signal.pthread_sigmask(signal.SIG_BLOCK, signals)
-    child = os.posix_spawn(command[0], command, os.environ, setpgroup=0, setsigmask=())
-    while os.getppid() == parent:
-        received = signal.sigtimedwait(signals, POLL_S)
+    signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
+
+
+def supervise(child: int, has_parent: Callable[[], bool], work: str) -> int:
+    """Wait until the child ends or must end, clean up, and return its exit status."""
+    try:
+        return _wait(child, has_parent)
+    finally:
+        kill_descendants()
+        shutil.rmtree(work, ignore_errors=True)
+
+
+def _wait(child: int, has_parent: Callable[[], bool]) -> int:
+    while has_parent():
+        received = signal.sigtimedwait(_SIGNALS, POLL_S)
         ended, status = os.waitpid(child, os.WNOHANG)
         if ended:
             code = os.waitstatus_to_exitcode(status)
@@ -65,8 +78,7 @@ def _children() -> list[int]:
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(supervise(int(sys.argv[1]), sys.argv[3:]))
-    finally:
-        kill_descendants()
-        shutil.rmtree(sys.argv[2], ignore_errors=True)
+    parent, folder, *command = sys.argv[1:]
+    prepare()
+    runner = os.posix_spawn(command[0], command, os.environ, setpgroup=0, setsigmask=())
+    sys.exit(supervise(runner, lambda: os.getppid() == int(parent), folder))

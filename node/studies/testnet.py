@@ -30,6 +30,7 @@ from bflnode.node.testnets.site_data import (
     read_sites,
     with_outcome,
 )
+from bflnode.node.workers.recipe_forks import forking_recipes
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.home_lock import running_pid
 
@@ -141,7 +142,8 @@ class Testnet(Node):
         settings |= self._loaders.task_settings(model, settings, self.report)
         self._all_sites.dataset = data
         try:
-            return super().train(model, data=data, **settings)
+            with forking_recipes(processes.launcher_client(self._all_sites.testnet)):
+                return super().train(model, data=data, **settings)
         finally:
             self._all_sites.dataset = ""
 
@@ -149,7 +151,8 @@ class Testnet(Node):
         """As `Node.retrain`. Every site that has the dataset `data` trains on it."""
         self._all_sites.dataset = data
         try:
-            return super().retrain(task, data=data, **settings)
+            with forking_recipes(processes.launcher_client(self._all_sites.testnet)):
+                return super().retrain(task, data=data, **settings)
         finally:
             self._all_sites.dataset = ""
 

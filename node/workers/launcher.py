@@ -6,6 +6,7 @@ cost 54 CPU-seconds and 280 MiB each; forks share the imported pages and start i
 ```
 bflnode testnet --StartNode-->  launcher --fork--> node 1 … n     setsid, own log
 node (trainer)  --StartWorker-> launcher --fork--> worker 1 … n
+worker          --RecipeServer> launcher --exec--> fork server of recipes
                 <--- Started / LauncherRefused
 ```
 
@@ -25,6 +26,7 @@ import select
 import signal
 import socket
 import sys
+import sysconfig
 import threading
 import time
 import traceback
@@ -35,6 +37,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from bflnode.fl import torch_setup
+from bflnode.fl.recipes import fork_server
 from bflnode.fl.support.dependencies import unmet_dependency
 from bflnode.storage.home_lock import is_same_file
 
@@ -51,10 +54,12 @@ from .launcher_messages import (
     LoadedCode,
     PreloadBoosting,
     PreloadTorch,
+    RecipeServer,
     Started,
     StartProcess,
     Stop,
     Stopped,
+    process_isolation,
     receive_message,
 )
 from .process_messages import MAX_SOCKET_PATH_BYTES, RECEIVE_BYTES, ProcessMessageError
@@ -87,6 +92,9 @@ PRELOADED_MODULES = (
 SOCKET_CHECK_S = 1.0
 """How soon the launcher notices that its folder was deleted, after which no command could stop it."""
 
+MAX_RECIPE_SERVERS = 4
+"""Each holds torch in memory. A testnet needs one per number of threads."""
+
 HANDLED_SIGNALS = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT)
 
 _log = logging.getLogger(__name__)
@@ -109,7 +117,8 @@ class _Server:
         has_socket_file: whether the listener can still be reached by its path.
         code: what was installed when the launcher started.
         tie: a descriptor that is readable once the process to which the launcher is tied has ended.
-        children: what was asked for, by process id.
+        children: their kinds, by process id.
+        recipe_servers: their process ids and sockets, by request and time of the last change to the packages.
         is_stopping: whether this is the end.
     """
 
@@ -118,7 +127,8 @@ class _Server:
     has_socket_file: Callable[[], bool]
     code: LoadedCode
     tie: int | None = None
-    children: dict[int, StartProcess] = field(default_factory=dict)
+    children: dict[int, str] = field(default_factory=dict)
+    recipe_servers: dict[tuple[RecipeServer, int], tuple[int, socket.socket]] = field(default_factory=dict)
     is_stopping: bool = False
 
     def serve(self) -> None:
@@ -155,8 +165,12 @@ class _Server:
     def _handle(self, connection: socket.socket) -> None:
         connection.settimeout(REQUEST_DEADLINE_S)
         try:
-            answer = self._answer(receive_message(connection))
-            connection.sendall(LAUNCHER_MESSAGES.encode(answer))
+            request = receive_message(connection)
+            if isinstance(request, RecipeServer) and request.isolation == process_isolation():
+                pid, server = self._recipe_server(request)
+                socket.send_fds(connection, [LAUNCHER_MESSAGES.encode(Started(pid))], [server.fileno()])
+            else:
+                connection.sendall(LAUNCHER_MESSAGES.encode(self._answer(request)))
         except (OSError, ProcessMessageError) as error:
             _log.warning("a request failed: %s", error)
 
@@ -169,6 +183,8 @@ class _Server:
                 return request
             case PreloadTorch():
                 return _preload_torch(request)
+            case RecipeServer():
+                return LauncherRefused("the launcher has other namespaces or privileges")
             case LoadedCode():
                 return self.code
             case Stop():
@@ -191,18 +207,43 @@ class _Server:
             signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
             return LauncherRefused(f"{request.kind} cannot be started: {error}")
         if pid == 0:
+            for _, server in self.recipe_servers.values():
+                server.close()
             raise _ChildExit(request)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
-        self.children[pid] = request
+        self.children[pid] = request.kind
         _log.info("%s is process %d, log %s", request.kind, pid, request.log_path)
         return Started(pid)
+
+    def _recipe_server(self, request: RecipeServer) -> tuple[int, socket.socket]:
+        """The process id and socket of a fork server, which may still be importing.
+
+        It is no fork of the launcher, which has the user's whole environment. Installing a package gives a new one.
+        """
+        key = (request, Path(sysconfig.get_path("purelib")).stat().st_mtime_ns)
+        if key not in self.recipe_servers:
+            ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+            with theirs:
+                command = [request.python, "-u", fork_server.__file__]
+                files = [(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0), (os.POSIX_SPAWN_DUP2, 2, 1)]
+                pid = os.posix_spawn(request.python, command, dict(request.variables), file_actions=files)
+            self.children[pid] = "recipe server"
+            self.recipe_servers[key] = (pid, ours)
+            _log.info("recipe server is process %d", pid)
+        self.recipe_servers[key] = self.recipe_servers.pop(key)  # the least recently used one comes first
+        if len(self.recipe_servers) > MAX_RECIPE_SERVERS:
+            _, unused = self.recipe_servers.pop(next(iter(self.recipe_servers)))
+            unused.close()  # which ends that server
+        return self.recipe_servers[key]
 
     def _reap(self) -> None:
         """Collect the children that ended; a signal may stand for several."""
         for pid in list(self.children):
             ended, status = os.waitpid(pid, os.WNOHANG)
             if ended:
-                kind = self.children.pop(pid).kind
+                kind = self.children.pop(pid)
+                for key in [key for key, (server, _) in self.recipe_servers.items() if server == pid]:
+                    self.recipe_servers.pop(key)[1].close()
                 _log.info("%s, process %d, ended: status %d", kind, pid, os.waitstatus_to_exitcode(status))
 
     def _end_children(self) -> tuple[int, ...]:
@@ -229,7 +270,7 @@ class _Server:
         return survivors
 
     def _of(self, kinds: tuple[str, ...] | None) -> tuple[int, ...]:
-        return tuple(pid for pid, request in self.children.items() if kinds is None or request.kind in kinds)
+        return tuple(pid for pid, kind in self.children.items() if kinds is None or kind in kinds)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -6,7 +6,7 @@ import socket
 import struct
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -27,10 +27,12 @@ from .launcher_messages import (
     LoadedCode,
     PreloadBoosting,
     PreloadTorch,
+    RecipeServer,
     Started,
     StartProcess,
     Stop,
     Stopped,
+    process_isolation,
     receive_message,
 )
 from .process_messages import ProcessMessageError
@@ -89,6 +91,15 @@ class LauncherClient:
         if isinstance(answer, LauncherRefused):
             raise LauncherError(answer.explanation)
 
+    def recipe_server(self, python: str, variables: Mapping[str, str]) -> socket.socket:
+        """The socket of the recipes' fork server with this environment; raises `LauncherError`."""
+        files: list[int] = []
+        request = RecipeServer(python, tuple(sorted(variables.items())), process_isolation())
+        answer = self._ask(request, REQUEST_DEADLINE_S, files)
+        if not files:
+            raise LauncherError(f"the launcher at {self.socket_path} answered {answer}")
+        return socket.socket(fileno=files[0])
+
     def has_installed_code(self) -> bool:
         """Whether the launcher runs the code that is installed here now; raises `LauncherError` if it is gone."""
         installed = LoadedCode(code_stamp())
@@ -117,7 +128,7 @@ class LauncherClient:
             raise LauncherError(f"the launcher at {self.socket_path} answered {answer}")
         return answer.process_id
 
-    def _ask(self, request: LauncherMessage, deadline_s: float) -> LauncherMessage:
+    def _ask(self, request: LauncherMessage, deadline_s: float, files: list[int] | None = None) -> LauncherMessage:
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
                 connection.settimeout(deadline_s)
@@ -125,7 +136,7 @@ class LauncherClient:
                 if isinstance(request, StartProcess) and not _is_in_our_namespace(connection):
                     raise LauncherError(f"the launcher at {self.socket_path} runs in another container: use it there")
                 connection.sendall(LAUNCHER_MESSAGES.encode(request))
-                return receive_message(connection)
+                return receive_message(connection, files)
         except (OSError, ProcessMessageError) as error:
             raise LauncherError(f"no launcher answers at {self.socket_path}: {error}") from error
 

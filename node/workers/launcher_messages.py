@@ -5,6 +5,7 @@ Framing is in `process_messages`, the launcher in `launcher`, asking in `launche
 
 import socket
 from dataclasses import dataclass
+from pathlib import Path
 from typing import get_args
 
 from .process_messages import RECEIVE_BYTES, FrameReader, ProcessMessageError, ProcessMessages
@@ -55,6 +56,18 @@ class PreloadTorch:
 
 
 @dataclass(frozen=True, slots=True)
+class RecipeServer:
+    """Ask for the recipes' fork server with this environment. It is answered by `Started`, with the server's socket.
+
+    `isolation` is the sender's `process_isolation`. The launcher refuses if its own differs.
+    """
+
+    python: str
+    variables: tuple[tuple[str, str], ...]
+    isolation: str
+
+
+@dataclass(frozen=True, slots=True)
 class LoadedCode:
     """The `code_stamp` of the sender. The launcher answers with the one that it had when it started."""
 
@@ -87,20 +100,41 @@ class LauncherRefused:
 
 
 LauncherMessage = (
-    StartProcess | Stop | Started | Stopped | LauncherRefused | PreloadBoosting | LoadedCode | PreloadTorch
+    StartProcess
+    | Stop
+    | Started
+    | Stopped
+    | LauncherRefused
+    | PreloadBoosting
+    | LoadedCode
+    | PreloadTorch
+    | RecipeServer
 )
 
 LAUNCHER_MESSAGES: ProcessMessages[LauncherMessage] = ProcessMessages(*get_args(LauncherMessage))
 
 
-def receive_message(connection: socket.socket) -> LauncherMessage:
-    """The one message a peer sends.
+def process_isolation() -> str:
+    """This process's namespaces, control group and privileges, which a fork of another process cannot take over."""
+    folder = Path("/proc/self")
+    status = (folder / "status").read_text(errors="replace").splitlines()
+    privileges = [line for line in status if line.startswith(("Uid", "Gid", "Groups", "Cap", "NoNewPrivs", "Seccomp"))]
+    namespaces = sorted(str(link.readlink()) for link in (folder / "ns").iterdir() if "_for_" not in link.name)
+    return "\n".join([*privileges, *namespaces, (folder / "cgroup").read_text(errors="replace")])
+
+
+def receive_message(connection: socket.socket, files: list[int] | None = None) -> LauncherMessage:
+    """The one message a peer sends. A descriptor that comes with it is appended to `files`, if those are given.
 
     Raises:
         ProcessMessageError: it is malformed or the connection ended early.
     """
     reader = FrameReader(LAUNCHER_MESSAGES)
-    while data := connection.recv(RECEIVE_BYTES):
+    while True:
+        data, received, _, _ = socket.recv_fds(connection, RECEIVE_BYTES, 0 if files is None else 1)
+        if files is not None:
+            files += received
+        if not data:
+            raise ProcessMessageError("the connection ended before a complete message arrived")
         for message in reader.feed(data):
             return message
-    raise ProcessMessageError("the connection ended before a complete message arrived")

@@ -15,6 +15,7 @@ import sys
 import threading
 import time
 from collections.abc import Sequence
+from contextlib import nullcontext
 from pathlib import Path
 
 from bflnode.fl.recipes.calls import stop_processes
@@ -39,8 +40,10 @@ from .jobs import (
     StopRecipe,
     WorkerMessage,
 )
+from .launcher_client import LAUNCHER_VARIABLE, LauncherClient
 from .learners import may_use_gpu
 from .process_messages import RECEIVE_BYTES, FrameReader, ProcessMessageError
+from .recipe_forks import forking_recipes
 
 PROGRESS_INTERVAL_S = 0.2
 """Progress is for people: five times a second is smooth."""
@@ -162,7 +165,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except OSError as error:
         _log.error("no node listens on %s: %s. A worker is started by its node.", options.socket, error)
         return 1
-    _Worker(connection, options.threads).serve()
+    launcher = os.environ.get(LAUNCHER_VARIABLE)
+    with forking_recipes(LauncherClient(Path(launcher))) if launcher else nullcontext():
+        _Worker(connection, options.threads).serve()
     return 0
 
 

@@ -6,6 +6,7 @@ A fork shares torch with its siblings and is ready at once; see `launcher`. `han
 import contextlib
 import logging
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -118,7 +119,7 @@ def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:
 
 
 def set_idle_priority(worker: int, *, is_idle: bool) -> bool:
-    """Give a worker and its descendants only idle CPU time, or their fair share again.
+    """Give a worker, its descendants and its recipes only idle CPU time, or their fair share again.
 
     With autogroups, Linux divides the CPU between sessions, and a thread's priority counts only within its session.
     So both are set. Without privileges a thread cannot leave `SCHED_IDLE`, but a session's niceness can return to 0.
@@ -127,7 +128,8 @@ def set_idle_priority(worker: int, *, is_idle: bool) -> bool:
         False if the call must be repeated: the kernel accepts ten changes of autogroups per second.
     """
     policy, niceness = (os.SCHED_IDLE, IDLE_NICENESS) if is_idle else (os.SCHED_OTHER, 0)
-    is_set, processes = True, [worker]
+    is_set = True
+    processes = [worker, *_forked_supervisors(worker)]
     for process in processes:
         with contextlib.suppress(OSError):  # it has ended
             for thread in Path(f"/proc/{process}/task").iterdir():
@@ -138,6 +140,16 @@ def set_idle_priority(worker: int, *, is_idle: bool) -> bool:
                         os.sched_setscheduler(int(thread.name), policy, os.sched_param(0))
         is_set &= _set_session_niceness(process, niceness)
     return is_set
+
+
+def _forked_supervisors(worker: int) -> list[int]:
+    """The supervisors of a worker's forked recipes. They are not its children, but it holds a pidfd for each."""
+    supervisors: list[int] = []
+    with contextlib.suppress(OSError):  # it has ended
+        for descriptor in Path(f"/proc/{worker}/fdinfo").iterdir():
+            with contextlib.suppress(OSError):
+                supervisors += map(int, re.findall(r"^Pid:\s+([1-9]\d*)", descriptor.read_text(), re.MULTILINE))
+    return supervisors
 
 
 def _set_session_niceness(process: int, niceness: int) -> bool:

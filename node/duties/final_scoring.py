@@ -153,8 +153,13 @@ class FinalScorer:
                 await self._background.stop_recipes(lambda task: self._is_over(task, self._done))
             pause_s = PAUSE_S if is_complete else min(2 * pause_s, MAX_PAUSE_S)
             await trio.sleep(pause_s)
-            with trio.move_on_after(WATCH_S):
+            with trio.move_on_after(0 if self._awaits_baseline() else WATCH_S):
                 await changed.wait()
+
+    def _awaits_baseline(self) -> bool:
+        """Whether an ended task's baseline is about to finish, which no block announces."""
+        trainer = self._baseline_trainer
+        return trainer is not None and any(trainer.schedule.is_awaited(task.id) for task in self._tasks.ended)
 
     async def catch_up(self) -> bool:
         """Score what is new, the latest task first; False if a model could not be fetched yet."""

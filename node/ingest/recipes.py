@@ -55,6 +55,7 @@ from bflnode.storage.errors import disk_errors
 
 from .datasets import SUFFIX, recipe_input, summary
 from .recipe_sandbox import ModelBuildError, home_sandbox, uses_sandbox
+from .source_files import source_files
 
 NodeConfig = Mapping[str, bool | int | float | str]
 
@@ -242,16 +243,25 @@ class RecipeStore:
         return sandbox
 
     def require_no_dataset(self, folder: Path) -> None:
-        """Raise `RecipeError` if a recipe has files of a registered dataset. Its source may lie in one."""
+        """Raise `RecipeError` if a recipe has files of a registered dataset, or those from which one was imported.
+
+        The recipe's code may lie in a dataset's folder.
+        """
         root = folder.resolve()
-        names = recipe_files(folder)
-        for dataset in (Path(path).resolve() for path in home_sandbox(self._home).datasets):
-            for name in names:
-                if (root / name).is_relative_to(dataset) and not (root.is_relative_to(dataset) and is_source(name)):
-                    raise RecipeError(
-                        f"{folder / name} belongs to a registered dataset, and the recipe would pass it on: move the "
-                        f"dataset out of {folder}, or list it in .gitignore and not under `files`"
-                    )
+        registered = (FIRST, *(file.stem for file in matching_paths(self._home.data_sets, f"*{SUFFIX}")))
+        sources = [source_files(self._home, name) for name in registered]
+        places = [Path(path).resolve() for path in home_sandbox(self._home).datasets]
+        places += [path for source in sources for path in source.paths]
+        for name in recipe_files(folder):
+            file = root / name
+            is_inside = any(
+                file.is_relative_to(place) and not (root.is_relative_to(place) and is_source(name)) for place in places
+            )
+            if is_inside or any(source.has_copy(file) for source in sources):
+                raise RecipeError(
+                    f"{folder / name} belongs to a registered dataset, and the recipe would pass it on: move the "
+                    f"dataset out of {folder}, or list it in .gitignore and not under `files`"
+                )
 
     def approvals(self) -> list[Approval]:
         """All approved recipes, by name."""

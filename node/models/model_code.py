@@ -121,6 +121,7 @@ def with_code(description: ModelDescription, home: Home, folder: Path | None = N
         return description, f"{lacks}, which this home does not have: keep the recipe's folder with the file."
     try:
         code = packed_code(folder, spec.digest)
+        RecipeStore(home).require_no_dataset(folder)  # it may have been registered after the recipe
     except RecipeError as error:
         return description, f"{lacks}, because {error}: keep the recipe's folder with the file."
     if not code:

@@ -26,10 +26,12 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import schema_beside, schema_file_beside
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tables.views.roles import with_indicators
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.testnet_homes import OWN_DATA
 from bflnode.node.ingest.datasets import IMAGES, TABLE, kind_and_place
 from bflnode.node.ingest.source import DataSource
+from bflnode.node.ingest.source_files import record_source_files
 from bflnode.node.membership.founding.network_file import TrialFile, read_agreement
 from bflnode.node.membership.founding.sites import (
     NETWORK_FILE,
@@ -188,6 +190,7 @@ def make_of_dataset(directory: Path, options: TestnetOptions, progress: Progress
         for name, part in zip(names, _parts(whole, path, options, key), strict=True):
             save_shard(Path(scratch, f"{name}.npz"), part)
         testnet = found_testnet(agreement, options, settings, sources, progress=progress, notify=notify)
+        record_source_files(testnet.homes, FIRST, [site.source_with(wish)])
         testnet = replace(testnet, samples=_counts(testnet.homes, held, notes))
         save_testnet(testnet)
         return testnet

@@ -22,6 +22,7 @@ from bflnode.fl.tables.schemas.mapping import mapping_beside
 from bflnode.node.config.home import KEY_MODE
 from bflnode.node.ingest.datasets import IMAGES
 from bflnode.node.ingest.source import DataSource
+from bflnode.node.ingest.source_files import record_source_files
 from bflnode.node.privacy.ledger import WITHDRAWAL_NOTE, Event, LedgerEntry
 from bflnode.node.support.private_files import make_private_folder
 from bflnode.storage.durable import write_durably
@@ -83,7 +84,8 @@ class ImageSource(BaseModel):
 
 
 def remember_source(store: _Store, name: str, source: DataSource) -> None:
-    """Record the source of a dataset that has just been stored, if it consists of image files."""
+    """Record the source of a dataset that has just been stored: its files, and for images how to read them again."""
+    record_source_files([store.home], name, [source])
     kind, path = source.data or ("", None)
     if kind != IMAGES or path is None or name in store.folders():
         return

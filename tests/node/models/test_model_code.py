@@ -26,6 +26,8 @@ from bflnode.fl.recipes.local_tensor_file import packed_tensors
 from bflnode.fl.tables.checks.omitted_cells import NOTE
 from bflnode.fl.tensors.weights import DType, TensorSpec, serialize
 from bflnode.node.ingest.recipes import RecipeStore
+from bflnode.node.ingest.source import DataSource
+from bflnode.node.ingest.source_files import record_source_files
 from bflnode.node.models.model_files import content_id, with_description
 from bflnode.node.models.site_additions import file_record
 from bflnode.node.models.site_inputs import SiteInputs
@@ -283,3 +285,15 @@ def test_a_file_keeps_the_digest_that_version_0_9_gave_it():
 
     files = released, content, with_description(WEIGHTS, complete)
     assert len({digest_without_status(io.BytesIO(one)) for one in files}) == 1
+
+
+def test_an_export_omits_a_recipe_whose_file_has_become_a_datasets_source():
+    data = LabelledData(np.arange(40, dtype=np.float32).reshape(10, 1, 1, 4), np.arange(10) % 2, ("no", "yes"))
+    save_shard(Path("patients.npz"), Shard(data, data))
+    home, _ = approving_home(extra=Path("patients.npz").read_bytes())
+    record_source_files([home], "shard", [DataSource(shard=Path("patients.npz"))])
+
+    result = run("model", "export", "--home", home.root, "-o", "shared")
+
+    assert "extra.bin belongs to a registered dataset" in result.stderr
+    assert not read_model(Path("shared").read_bytes())[1].code

@@ -5,11 +5,13 @@ import shutil
 
 import pytest
 
+from bflnode.fl.data.manifest import recipe_architecture
 from bflnode.fl.recipes.carried_code import carried_files, packed_code
 from bflnode.fl.recipes.folder import recipe_digest, stored_digest, stored_files
 from bflnode.fl.recipes.in_process import imported_recipe
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.node.diagnosis.data_faults import data_faults
+from bflnode.node.ingest.recipes import RecipeStore
 from tests.fl.recipes.tiny import tiny_recipe, write_files
 from tests.node.command_line import complaint, run
 
@@ -75,3 +77,22 @@ def test_a_check_names_the_needed_file_that_is_left_out(site):
     assert "does not include words.txt. List what its code needs under `files`" in run(*words).output
     (folder / "bflnode.toml").write_text("files = ['words.txt']")
     assert "bflnode.toml, recipe.py, words.txt" in run(*words).output
+
+
+def test_the_source_of_a_registered_dataset_is_refused_under_any_name(site):
+    folder = site.folder / "project"
+    shutil.copy(site.home.shard, source := site.folder / "export.npz")
+    shutil.copy(source, folder / "weights.bin")
+    write_files(folder, {"bflnode.toml": "files = ['weights.bin']"})
+    digest = add(site, folder)["digest"]
+    site.command("data", "add", "export", source)
+
+    refusal = complaint(run("recipe", "add", folder, "--validate", "--home", site.home.root), 1)
+
+    assert "weights.bin belongs to a registered dataset" in refusal
+    store = RecipeStore(site.home)
+    installed = store.place(recipe_architecture(digest)) / "code"
+    with pytest.raises(RecipeError, match=r"weights\.bin belongs"):
+        store.require_no_dataset(installed)
+    site.command("data", "remove", "export")
+    store.require_no_dataset(installed)

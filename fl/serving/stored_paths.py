@@ -35,6 +35,7 @@ MOVED: dict[str, dict[str, str]] = {
     "fl.support.labelled": dict.fromkeys(("Frame", "Series"), "studies"),
     "fl.tables.columns": dict.fromkeys(("CategoryColumn", "NumberColumn", "TargetClass"), "fl.tables.schemas.columns"),
     "fl.tables.schema": {"Schema": "fl.tables.schemas.schema"},
+    "fl.train.local": dict.fromkeys(("learn", "learning"), "fl.train.site_round"),
     "node.reports.result_table": {"ResultTable": "node.support.result_table"},
     "node.reports.statement": {"Statement": "node.api.statement"},
 }

@@ -174,11 +174,11 @@ def _test_report(site: OwnSite, training: SiteTraining, module: Classifier) -> d
     if site.network.head is None:
         metrics = own_loss_metrics(module, test, site.network.scores, _own_metrics(site, module))
         return {"metrics": metrics, "samples": len(test)}
-    prior = None
+    adjusted = None
     if training.has_prior:
-        prior = with_site_rates(module, site.data("train"), smooths_rates=training.smooths_rates)
-    evaluation = measure(module if prior is None else prior, test)
-    metrics = _own_metrics(site, module, prior) | metrics_of(evaluation)
+        adjusted = with_site_rates(module, site.data("train"), smooths_rates=training.smooths_rates)
+    evaluation = measure(module if adjusted is None else adjusted, test)
+    metrics = _own_metrics(site, module, adjusted) | metrics_of(evaluation)
     return {"metrics": metrics, "samples": evaluation.samples, "evaluation": asdict(evaluation)}
 
 
@@ -295,12 +295,12 @@ def _logged(site: OwnSite, module: OwnClassifier) -> Metrics:
     return {name: means[name] for name in kept}
 
 
-def _own_metrics(site: OwnSite, module: OwnClassifier, prior: WithPrior | None = None) -> Metrics:
+def _own_metrics(site: OwnSite, module: OwnClassifier, adjusted: WithPrior | None = None) -> Metrics:
     """Call the recipe's `evaluate`, if it has one. It expects its own class, so a hook adds the prior."""
     if not site.has_evaluate:
         return {}
     with ExitStack() as hooks, torch.no_grad():
-        if prior is not None:
-            log_prior = prior.log_prior.clamp(min=MASKED_BIAS)
+        if adjusted is not None:
+            log_prior = adjusted.log_prior.clamp(min=MASKED_BIAS)
             hooks.enter_context(module.decision.register_forward_hook(lambda _, __, logits: logits + log_prior))
         return site.own_metrics(module.eval().model)

@@ -7,7 +7,8 @@ bflnode reads the samples itself, with the site's workers, in the batches that t
 import copy
 import operator
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
+from functools import cached_property
 from importlib import import_module
 from itertools import chain
 from typing import Any, Protocol, cast
@@ -95,6 +96,20 @@ class UserLoader:
         if places is not None and not places.keys() >= set(chain.from_iterable(batches)):
             raise DatasetError(f"the sampler leaves the samples of its first epochs: give a Subset, {_OWN_LOOP}")
         return [np.array(batch if places is None else [places[one] for one in batch], np.int64) for batch in batches]
+
+    @property
+    def has_batch_sampler(self) -> bool:
+        """Whether the user's own code composes the batches, as for a loss that needs pairs of one class."""
+        return self._sampler is None
+
+    @cached_property
+    def example_batch(self) -> NDArray[np.int64]:
+        """The indices into `dataset` of one batch that the sampler makes."""
+        with _preserved_generators(self._loader):
+            batches = _trial_epoch(self._loader, is_whole=True)
+        if not batches:
+            raise DatasetError(_NO_BATCH)
+        return np.array(batches[0] if self._places is None else [self._places[one] for one in batches[0]], np.int64)
 
     def expected_draws(self) -> NDArray[np.float64]:
         """How often each sample of `dataset` is drawn in an epoch. Where no formula gives that, trial epochs do."""
@@ -261,15 +276,22 @@ def _trial_epoch(loader: DataLoader[Any], *, is_whole: bool = False) -> list[lis
     return _checked(batches, loader)
 
 
-def _mean_draws(loader: DataLoader[Any], count: int) -> NDArray[np.float64]:
-    """The draws of each index in trial epochs, which leave torch's generators alone. No class becomes impossible."""
-    drawn: list[int] = []
+@contextmanager
+def _preserved_generators(loader: DataLoader[Any]) -> Iterator[None]:
+    """Seed the global generators for trial epochs, and restore them and the sampler's own afterwards."""
     owners = (loader.batch_sampler, _index_sampler(loader))
     generators = [own for owner in owners if isinstance(own := getattr(owner, "generator", None), torch.Generator)]
-    epochs = 0
     with seeded(0), ExitStack() as restore:
         for generator in generators:
             restore.callback(generator.set_state, generator.get_state())
+        yield
+
+
+def _mean_draws(loader: DataLoader[Any], count: int) -> NDArray[np.float64]:
+    """The draws of each index in trial epochs. No class becomes impossible."""
+    drawn: list[int] = []
+    epochs = 0
+    with _preserved_generators(loader):
         while epochs < MAX_TRIAL_EPOCHS and len(drawn) < TRIAL_DRAWS:
             drawn += chain.from_iterable(_trial_epoch(loader, is_whole=True))
             epochs += 1

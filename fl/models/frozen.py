@@ -34,18 +34,6 @@ def require_same_frozen(built: Sequence[int], expected: Sequence[int], rounded_t
         raise FrozenMismatchError(OTHER_FROZEN_WEIGHTS)
 
 
-def names_with_frozen_copy(model: nn.Module, exchanged: Sequence[str]) -> tuple[str, ...]:
-    """The exchanged tensors that equal a parameter that sites build themselves, as in a frozen reference model."""
-    state = model.state_dict(keep_vars=True)
-    sent = {id(state[name]) for name in exchanged} | {id(one) for one in model.parameters() if one.requires_grad}
-    local = [one for one in model.parameters() if id(one) not in sent and one.layout == torch.strided]
-
-    def has_copy(tensor: torch.Tensor) -> bool:
-        return any(one.dtype == tensor.dtype and torch.equal(one, tensor) for one in local)
-
-    return tuple(name for name in exchanged if has_copy(state[name]))
-
-
 def _dense_real(tensor: torch.Tensor) -> torch.Tensor:
     dense = tensor.dequantize() if tensor.is_quantized else tensor.to_dense()
     return torch.view_as_real(dense.resolve_conj()) if dense.is_complex() else dense

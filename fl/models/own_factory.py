@@ -66,6 +66,19 @@ class ModelFactory:
             self._copies = True
         return self._copied(shared)
 
+    def differs_only_in(self, model: nn.Module, names: Collection[str]) -> bool:
+        """Whether a module equals the template once it has the template's values of these tensors, which it gets."""
+        state, originals = model.state_dict(), self.template.state_dict()
+        for name in names:
+            state[name].copy_(originals[name])
+        tensors = named_tensors(self.template)
+        if not all(_is_equal(tensor, tensors.get(name)) for name, tensor in named_tensors(model).items()):
+            return False
+        layers = zip(model.modules(), self.template.modules(), strict=False)
+        pairs = ((value, vars(other).get(key)) for layer, other in layers for key, value in vars(layer).items())
+        # A hook computes a tensor with a graph anew in each forward pass, as for pruning or weight normalisation.
+        return all(getattr(value, "grad_fn", None) or _is_equal(value, original) for value, original in pairs)
+
     def _copied(self, shared: Collection[str]) -> nn.Module:
         frozen = map(self.template.get_parameter, shared)
         replacements = {id(tensor): nn.Parameter(tensor.detach(), requires_grad=False) for tensor in frozen}

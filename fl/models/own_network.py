@@ -24,7 +24,7 @@ from bflnode.fl.tensors.weights import Tensors, expected_size, serialize, table_
 
 from .architectures import OWN, Architecture
 from .batches import Tree, as_tensor, cloned, to_device
-from .frozen import frozen_fingerprint, names_with_frozen_copy
+from .frozen import frozen_fingerprint
 from .frozen_guard import FrozenGuard, declared_entries, declared_tensors
 from .inference import allow_nondeterministic_kernels
 from .networks import Classifier, set_tensors
@@ -317,12 +317,17 @@ class OwnNetwork(Architecture):
         return serialize(self.initial_tensors(seed))
 
     def initial_tensors(self, seed: int) -> Tensors:
-        """`initial_weights` as tensors, in the module's order. Those with a frozen copy have its seed, which is 0."""
-        if not seed:
-            return _arrays(self.template, self.names)
-        model = self.factory.built(seed)
-        copied = _arrays(self.template, names_with_frozen_copy(model, self.names))
-        return {**_arrays(model, self.names), **copied}
+        """`initial_weights` as tensors, in the module's order.
+
+        Sites build all tensors that are not exchanged with seed 0. If any of those is random, the weights may derive
+        from the same draw, as a frozen copy or an LU decomposition does. They then have seed 0 too.
+        """
+        if seed:
+            model = self.factory.built(seed)
+            tensors = {name: array.copy() for name, array in _arrays(model, self.names).items()}
+            if self.factory.differs_only_in(model, self.names):
+                return tensors
+        return _arrays(self.template, self.names)
 
     def build(self, *, shares_frozen: bool = True) -> OwnClassifier:
         """A module with the template's weights."""

@@ -36,7 +36,7 @@ from bflnode.fl.tensors.weights import Tensors
 from .objectives import cross_entropy
 from .own_classes import with_class_names, with_model_labels
 from .own_comparison import compare_step
-from .own_data import LazyInputs, as_dataset, imported_data, unlabelled_data
+from .own_data import LazyInputs, as_dataset, composing_loader, imported_data, unlabelled_data
 from .own_site import OwnSite, Response
 from .trainer import fit
 
@@ -262,9 +262,14 @@ def _training_loss(network: OwnNetwork, tensors: Tensors, data: LabelledData, de
 
 
 def _check_batch(data: LabelledData, device: str, size: int = 0) -> tuple[Tree, Tree]:
-    """Samples from all over the data, which may be sorted by class; one sample, if their shapes differ."""
+    """Samples from all over the data, which may be sorted by class; one sample, if their shapes differ.
+
+    If the user's batch sampler composes the batches, this is one of them, since the loss may rely on that.
+    """
     size = min(len(data), size or current_batching().batch_size or CHECK_SAMPLES, CHECK_SAMPLES)
     chosen = np.linspace(0, len(data) - 1, size).astype(np.int64)
+    if loader := composing_loader(data):
+        chosen = loader.example_batch
     try:
         (batch,) = load_batches(data, [chosen], torch.device(device))
     except OwnModelError:

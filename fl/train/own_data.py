@@ -265,14 +265,28 @@ def first_input(data: LabelledData) -> bytes:
     return b"".join(one.to_dense().double().numpy(force=True).tobytes() for one in tensors)
 
 
-def evaluation_batches(data: LabelledData, size: int, device: torch.device) -> Iterator[tuple[int, Tree]]:
-    """All samples in order, as batches on the device with their sizes. Whole test images may differ in shape."""
+def composing_loader(data: LabelledData) -> UserLoader | None:
+    """The data's loader, if the user's own batch sampler composes its batches."""
+    loader = data.inputs.loader if isinstance(data.inputs, LazyInputs) else None
+    return loader if loader is not None and loader.has_batch_sampler else None
+
+
+def evaluation_batches(
+    data: LabelledData, size: int, device: torch.device, *, is_mixed: bool = False
+) -> Iterator[tuple[int, Tree]]:
+    """All samples, as batches on the device with their sizes. Whole test images may differ in shape.
+
+    They are in order, or with `is_mixed` in one fixed random order and in batches of nearly equal size.
+    """
+    order = in_order(len(data), size)
+    if is_mixed:
+        order = np.array_split(np.random.default_rng(0).permutation(len(data)), len(order))
+        size = len(order[0])
     lazy = data.inputs if isinstance(data.inputs, LazyInputs) else None
     if lazy is None or lazy.columns or lazy.form.collate is not None or lazy.has_graphs:
-        order = in_order(len(data), size)
         yield from zip(map(len, order), load_batches(data, order, device), strict=True)
         return
-    singles = chain.from_iterable(load_batches(_Singles(data), in_order(len(data), size), torch.device("cpu")))
+    singles = chain.from_iterable(load_batches(_Singles(data), order, torch.device("cpu")))
     for _, alike in groupby(singles, tree_text):
         while chosen := list(islice(alike, size)):
             yield len(chosen), to_device(_concatenated(chosen), device)

@@ -36,7 +36,7 @@ from bflnode.fl.tensors.weights import Tensors
 from .clipping import bounded
 from .fitting import TrainingConfig
 from .local import measure
-from .own_data import batch_order, evaluation_batches, lazy_data
+from .own_data import batch_order, composing_loader, evaluation_batches, lazy_data
 from .personalisation import MovingAverage
 from .prior import WithPrior, with_site_rates
 from .settings import SiteTraining
@@ -249,7 +249,9 @@ def own_loss_pass(module: OwnClassifier, data: LabelledData, scores: ClassScores
         if scores is not None:
             layer = module.model.get_submodule(scores.layer)
             hooks.enter_context(layer.register_forward_hook(lambda _, __, output: outputs.append(output)))
-        for size, batch in evaluation_batches(data, inference_batch(module, data.inputs), device):
+        loader = composing_loader(data)  # its loss compares a batch's samples, which sorted data would make alike
+        limit = loader.batch_size if loader else inference_batch(module, data.inputs)
+        for size, batch in evaluation_batches(data, limit, device, is_mixed=loader is not None):
             with mixed_precision(device):
                 total += module.own_objective(module, *batch).item() * size
             if scores and (found := class_labels(module.targets_of(*batch), scores.classes)) is not None:

@@ -161,14 +161,13 @@ def test_a_rounded_base_is_accepted_except_for_results_that_other_nodes_recomput
     bflnode.load_model(file, recipe=folder)
 
 
-def test_a_layer_starts_equal_to_its_frozen_copy_and_other_layers_follow_the_seed():
+def test_a_layer_starts_equal_to_its_frozen_copy():
     def build_model():
         layer = nn.Linear(4, 4)
         return nn.Sequential(layer, copy.deepcopy(layer).requires_grad_(False), nn.Linear(4, 4))
 
     network = own_network(SimpleNamespace(build_model=build_model))
-    first, second = (network.with_tensors(network.initial_tensors(seed)).model for seed in (1, 2))
+    first = network.with_tensors(network.initial_tensors(1)).model
 
     assert torch.equal(first[0].weight, first[1].weight)
     assert torch.equal(first[0].bias, first[1].bias)
-    assert not torch.equal(first[2].weight, second[2].weight)

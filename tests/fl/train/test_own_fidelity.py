@@ -25,7 +25,9 @@ from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.support.seeding import seeded
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.own_check import compare_site_step, tried_network
 from bflnode.fl.train.own_data import lazy_data
+from bflnode.fl.train.own_site import mean_loss
 from tests.strict_gpu import StrictGpu
 
 from .test_own_contract import EPOCHS, RATE, Task, X, Y, mlp
@@ -318,3 +320,63 @@ def test_a_state_dict_that_cannot_hold_the_class_rates_says_so(tmp_path, caplog)
     assert "state_dict" not in caplog.text
     model.classifier.state_dict()
     assert "The state_dict lacks this model's class rates" in caplog.text
+
+
+class Permuted(nn.Module):
+    """The identity, from a weight and an unsent tensor of one random draw."""
+
+    def __init__(self, kind):
+        super().__init__()
+        permutation = torch.eye(8)[torch.randperm(8)]
+        self.weight = nn.Parameter(permutation.T.clone())
+        if kind == "buffer":
+            self.register_buffer("permutation", permutation, persistent=False)
+        else:
+            self.permutation = nn.Parameter(permutation, requires_grad=False) if kind == "frozen" else permutation
+
+
+@pytest.mark.parametrize("kind", ["attribute", "buffer", "frozen"])
+def test_initial_weights_fit_the_random_tensors_that_sites_build_themselves(kind):
+    network = own_network(SimpleNamespace(build_model=partial(Permuted, kind), loss=functional.mse_loss))
+    model = network.with_tensors(network.initial_tensors(1)).model
+    assert torch.equal(model.permutation @ model.weight, torch.eye(8))
+
+
+@pytest.mark.filterwarnings("ignore:.*weight_norm")
+@pytest.mark.parametrize(
+    "build_model",
+    [
+        mlp,
+        partial(nn.LSTM, 2, 2),
+        lambda: nn.utils.weight_norm(nn.Linear(2, 2)),
+        lambda: nn.utils.spectral_norm(nn.Linear(2, 2)),
+    ],
+    ids=["plain", "recurrent", "weight norm", "spectral norm"],
+)
+def test_other_initial_weights_follow_the_seed(build_model):
+    network = own_network(SimpleNamespace(build_model=build_model, loss=functional.mse_loss))
+    with seeded(1):
+        expected = build_model().state_dict()
+    assert all(np.array_equal(array, expected[name]) for name, array in network.initial_tensors(1).items())
+
+
+def test_a_loss_that_compares_samples_gets_the_samplers_batches_in_checks_and_mixed_ones_in_tests():
+    seen = []
+
+    def loss(outputs, labels):
+        seen.append(labels.bincount(minlength=4).tolist())
+        return outputs.square().mean()
+
+    sorted_by_class = TensorDataset(torch.randn(97, 4), torch.arange(97) // 25)
+    batches = [[25 * label + start + one for label in range(4) for one in range(4)] for start in range(0, 16, 4)]
+    batches += [[25 * label + one for label in range(4) for one in range(16, 25) if 25 * label + one < 97]]
+    network = own_network(SimpleNamespace(build_model=mlp, loss=loss))
+    data = lazy_data(DataLoader(sorted_by_class, batch_sampler=batches), network)
+
+    network = tried_network(network, data, "cpu", print)
+    compare_site_step(network, data)
+    assert {tuple(counts) for counts in seen} == {(4, 4, 4, 4)}
+    seen.clear()
+    mean_loss(network.build(), data)
+    assert np.sum(seen, axis=0).tolist() == [25, 25, 25, 22]
+    assert np.min(seen) > 1

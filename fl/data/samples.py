@@ -245,6 +245,7 @@ class Shard:
         dropped: the number of a table's rows that were left out because they have no usable target.
         filtered: the number of a table's rows that `leave_out` rules have left out; 0 before version 0.14.0.
         filtered_units: their `LabelledData.units`, if the table has just been read and has a unit; not stored.
+        kept_values: the `tables.checks.kept_values` of the columns of those rules; empty before version 0.14.0.
         is_view: whether the data was derived from a registered table. Only a view may lack training samples.
         text_column: the table's column that a text encoder read; empty for other data, and before version 0.9.0.
         _resize_cause: the image whose size made all images take the default size of a new model, if any; not stored.
@@ -262,6 +263,7 @@ class Shard:
     dropped: int = field(default=0, kw_only=True)
     filtered: int = field(default=0, kw_only=True, compare=False)
     filtered_units: NDArray[np.uint64] | None = field(default=None, kw_only=True, compare=False, repr=False)
+    kept_values: bytes = field(default=b"", kw_only=True, compare=False)
     is_view: bool = field(default=False, kw_only=True)
     text_column: str = field(default="", kw_only=True)
     _resize_cause: str = field(default="", kw_only=True, compare=False)
@@ -503,7 +505,7 @@ def save_shard(path: Path, shard: Shard) -> None:
         "class_names": np.array(shard.train.class_names, dtype=np.str_),
     }
     texts = {"schema": shard.schema, "answers": shard.answers, "unit": shard.unit.encode(), "split": shard.split}
-    texts["text_column"] = shard.text_column.encode()
+    texts |= {"text_column": shard.text_column.encode(), "kept_values": shard.kept_values}
     if shard.preprocessing or shard.preprocessing.version:
         texts[PREPROCESSING_KEY] = TaskManifest(preprocessing=shard.preprocessing).to_bytes()
     if shard.preprocessing.intensity or shard.preprocessing.version:
@@ -538,7 +540,7 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
     texts = ("schema", "answers", "unit", "split", PREPROCESSING_KEY, _VERSION_KEY, FOLDER_KEY, _FORM_KEY)
     skipped = () if exact else ("exact", "changes")
     records = [f"{name}_{part}" for name in _RECORD_FIELDS if name not in skipped for part in ("train", "test")]
-    facts = ("dropped", "filtered", "is_view", "text_column")
+    facts = ("dropped", "filtered", "kept_values", "is_view", "text_column")
     arrays = read_npz(path, (*_SHARD_ARRAYS, *records, *texts, *facts), is_mapped=True)
     if skipped and "schema" in arrays and "x_test" in arrays and not arrays["x_test"].size:
         return load_shard(path)
@@ -565,6 +567,7 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
             split=stored["split"],
             dropped=int(dropped),
             filtered=int(filtered),
+            kept_values=arrays["kept_values"].tobytes() if "kept_values" in arrays else b"",
             is_view="is_view" in arrays,
             text_column=arrays["text_column"].tobytes().decode(errors="replace") if "text_column" in arrays else "",
         )

@@ -389,6 +389,7 @@ def _load_table(path: Path, options: LoadOptions) -> Shard:
             dropped=site.dropped,
             filtered=site.filtered,
             filtered_units=site.filtered_units,
+            kept_values=site.kept_values,
         )
 
 

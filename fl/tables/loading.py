@@ -16,6 +16,7 @@ from bflnode.fl.support.progress import Progress, silent
 
 from .checks import time_zones
 from .checks.checking import Checked, checked
+from .checks.kept_values import kept_values
 from .checks.mapped_cells import anonymous_filters, match_cells, without_cells
 from .checks.parsing import parse_table
 from .checks.questions import log_questions
@@ -132,6 +133,7 @@ class SiteData:
         dropped: the number of rows without a usable target.
         filtered: as in `Shard`.
         filtered_units: as in `Shard`.
+        kept_values: as in `Shard`.
     """
 
     data: LabelledData
@@ -141,6 +143,7 @@ class SiteData:
     dropped: int = 0
     filtered: int = 0
     filtered_units: NDArray[np.uint64] | None = field(default=None, compare=False, repr=False)
+    kept_values: bytes = b""
 
 
 def read_site(path: Path, options: TableOptions = UNKNOWN, progress: Progress = silent) -> SiteTable:
@@ -343,7 +346,7 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     if site.mapped_cells is not None:
         data = replace(data, mapped_cells=site.mapped_cells[labels != NOTHING])
     unlabelled = site.table.rows - len(data)
-    filtered = site.left_out, site.left_out_units
+    filtered = site.left_out, site.left_out_units, kept_values(site.table, site.answers)
     if schema.is_dictionary:
         if site.left_out:
             _log.warning("%s: %d rows; left out: %d by the column mapping file", path, len(data), site.left_out)

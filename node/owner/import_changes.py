@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from bflnode.fl.data.class_names import number_of
 from bflnode.fl.data.samples import Shard, printable
 from bflnode.fl.linkage.people import People
+from bflnode.fl.tables.checks.kept_values import new_kept_values
 from bflnode.fl.tables.schemas.findings import rows_text
 from bflnode.fl.tables.schemas.stored_mapping import filtered_columns
 from bflnode.fl.tables.values.table import name_key
@@ -108,7 +109,12 @@ class ImportComparison:
 
     def _weakened_filters(self, dataset: Shard | None, export: ExportChanges | None) -> Iterator[_Change]:
         """A rule can stay and yet miss its rows, if its column has new codes or has slipped."""
-        if self._replaced is None or dataset is None or export is None or not export.new:
+        if self._replaced is None or dataset is None or export is None:
+            return
+        for column, rows, values in new_kept_values(self._replaced.kept_values, dataset.kept_values):
+            text = f"{column} has new values{f', such as {values[0]!r},' if values else ''} in {rows_text(rows)}"
+            yield f"filter:{column}", f"{text} that would be kept (add those that mean no to its `leave_out` rule)"
+        if not export.new:
             return
         before = self.store.comparable(self._replaced)
         if exceeds_corrections(passed := no_longer_filtered(before, dataset), before.filtered):

@@ -37,7 +37,7 @@ def check_row_rules(table: Table, mapping: ColumnMapping) -> Iterator[Finding]:
             yield Finding("", text, is_serious=all(word in idle for word in words))
         elif idle or not matched:
             text = f"{rule} matches no row with {toml_value(idle or values)}: check the spelling"
-            yield Finding("", f"{text}. The column has values such as {toml_value(kept[:SHOWN_VALUES])}")
+            yield Finding("", f"{text}. It keeps values such as {toml_value(kept[:SHOWN_VALUES])}")
         if matching_cells(kept, [""], missing).any():
             yield Finding("", f'{rule} keeps rows in which the value is missing: add "" to leave them out')
     for name, values in mapping.reading.missing.items():

@@ -243,9 +243,10 @@ def unnamed_identifier(columns: Sequence[Column], variables: Collection[str] = (
             continue
         is_attribute = (sizes < STABLE_SHARE * sizes[place]) & ((~is_equal).sum(axis=0) > sizes)
         is_stable = (repeats.mean(axis=0) >= STABLE_SHARE) & (chance <= MAX_CHANCE) & is_attribute
-        attributes = {_variable_name(columns[other].name, sizes[other]) for other in np.flatnonzero(is_stable)}
+        others: list[int] = np.flatnonzero(is_stable).tolist()
+        attributes = {_variable_name(columns[other].name, sizes[other]) for other in others}
         if len(attributes) >= (1 if _NUMBER_NAME.fullmatch(_letters(column.name)) else 2):
-            stable = printable(", ".join(columns[other].name for other in np.flatnonzero(is_stable)))
+            stable = printable(", ".join(columns[other].name for other in others))
             return f"{column.name!r} repeats, and its rows agree in {stable}, so it may identify the person"
     return ""
 

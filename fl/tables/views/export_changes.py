@@ -25,6 +25,9 @@ from .roles import dictionary_of
 ROUNDING = 1e-9
 """A smaller relative difference comes from a file format or a conversion factor, and is no change."""
 
+CHANCE_DEVIATIONS = 4
+"""The standard deviations by which a Poisson count must exceed its mean to be more than chance."""
+
 MANY_SHARE, MIN_MANY = 0.1, 10
 """Corrections affect at most this proportion of the records, or fewer than this number."""
 
@@ -146,7 +149,7 @@ def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
             if rows := int(np.isin(new_values[:, place], new.stored(name, codes)).sum()) or (filled if is_many else 0):
                 unmasked[name] = rows
     known = len(np.unique(owners))
-    gone_keys, added_keys = old_keys[~np.isin(old_persons, owners)], new_keys[~np.isin(new_persons, owners)]
+    reappears = np.isin(old_keys, new_keys[~np.isin(new_persons, owners)])
     return ExportChanges(
         known=known,
         new=len(np.unique(new_persons)) - known,
@@ -158,8 +161,18 @@ def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
         unmasked=unmasked,
         rows=len(old_persons),
         lost_rows=len(old_persons) - len(old_rows),
-        renamed_rows=int(np.isin(gone_keys, added_keys).sum()) if now.schema else 0,
+        renamed_rows=_renamed_rows(reappears, np.isin(old_persons, owners)) if now.schema else 0,
     )
+
+
+def _renamed_rows(reappears: NDArray[np.bool_], is_known: NDArray[np.bool_]) -> int:
+    """Count the gone persons' rows that reappear as new persons' rows; 0 if chance explains them.
+
+    In a table of few values, different persons have equal rows. The known persons' rows show how often.
+    """
+    renamed = int(reappears[~is_known].sum())
+    by_chance = float(reappears[is_known].mean()) * int((~is_known).sum()) if is_known.any() else 0.0
+    return renamed if renamed > by_chance + CHANCE_DEVIATIONS * by_chance**0.5 else 0
 
 
 def _is_rewritten(earlier: _Values, is_changed: NDArray[np.bool_], owners: Keys) -> bool:

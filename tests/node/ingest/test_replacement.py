@@ -409,7 +409,7 @@ def test_identifiers_on_standard_input_are_decoded_like_a_file(from_code_page):
     assert stored(from_code_page) == (88, 58)
 
 
-@pytest.mark.parametrize("way", ["new rows", "more refusals", "recoded", "slipped"])
+@pytest.mark.parametrize("way", ["new rows", "more refusals", "recoded", "slipped", "new word", "one new word"])
 def test_an_import_stops_if_people_without_consent_would_pass_the_filter(found, way):
     found(CONSENT)
     write("december.toml", CONSENT)
@@ -421,10 +421,40 @@ def test_an_import_stops_if_people_without_consent_would_pass_the_filter(found, 
         "more refusals": ["no" if row % 20 == 1 else answer for row, answer in enumerate(answers)],
         "recoded": [answer.replace("no", "declined") for answer in answers],
         "slipped": answers[-1:] + answers[:-1],
+        "new word": [*answers[:480], *["Declined"] * 20],
+        "one new word": [*answers[:-1], "Declined"],
     }[way]
     write("march.csv", "\n".join([header, *map(",".join, zip(starts, answers, strict=True))]) + "\n")
     command = add("march.csv", "--answers", "december.toml")
+    if way.endswith("word"):
+        expected = "values, such as 'declined', in 20 rows" if way == "new word" else "values in 1 row"
+        assert f"consent has new {expected} that would be kept" in complaint(run(*command), 1)
+        write("december.toml", CONSENT.replace('"no"', '"no", "Declined"'))
     if way in ("recoded", "slipped"):
         assert "of the 40 rows that were left out no longer match a rule" in complaint(run(*command), 1)
         command += ("--confirm", "filter:consent", "--confirm", "records")
     read(*command)
+
+
+def test_equal_rows_of_different_persons_are_no_sign_of_new_identifiers(found):
+    def coarse(name, persons):
+        rows = (f"P{row},{40 + row % 20},{1 + row % 2},{('no', 'yes')[row % 3 == 0]}\n" for row in persons)
+        write(name, "patient,age,smoker,ill\n" + "".join(rows))
+        return name
+
+    found("")
+    write("none.toml", "")
+    read("data", "remove", "shard")
+    read(
+        *add(
+            coarse("december.csv", range(300)),
+            "--schema",
+            "dictionary.toml",
+            "--unit",
+            "patient",
+            "--answers",
+            "none.toml",
+        )
+    )
+    read("data", "withdraw", "P1", "--yes")
+    assert read(*add(coarse("march.csv", range(8, 400))))["changes"]["gone"] == 7

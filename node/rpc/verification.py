@@ -57,7 +57,7 @@ def verify_node(
                 progress=progress,
                 start=start,
                 home=node.home,
-                run_in_worker=partial(trio.from_thread.run, run_in_worker),
+                run_in_worker=lambda job: trio.from_thread.run(run_in_worker, job),
             )
             return found.to_json()
     finally:

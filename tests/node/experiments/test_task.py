@@ -205,7 +205,9 @@ def test_a_resumed_run_with_sampled_clients_has_the_same_heads(make: Make, task:
     heads = [list(read_table(folder, "rounds.csv", lambda row: row["head"])) for folder in (whole, resumed)]
     assert heads[0] == heads[1]
     clusters = 3 if task.get("rule") == "paa" else 2  # under paa, an absent cluster keeps its earlier model
-    assert len(list(resumed.path.glob("runs/*/models/*"))) <= clusters, "only the clusters' models remain"
+    stored = {path.stem for path in resumed.path.glob("runs/*/models/*")}
+    for_momentum = set(resumed.run(*resumed.plans).state().kept_models.values())
+    assert len(stored - for_momentum) <= clusters, "only the clusters' models remain"
 
 
 def test_compression_changes_the_models_and_the_bytes_sent(make: Make) -> None:

@@ -95,7 +95,11 @@ class UserLoader:
             raise DatasetError(_NO_BATCH)
         if places is not None and not places.keys() >= set(chain.from_iterable(batches)):
             raise DatasetError(f"the sampler leaves the samples of its first epochs: give a Subset, {_OWN_LOOP}")
-        return [np.array(batch if places is None else [places[one] for one in batch], np.int64) for batch in batches]
+        return [self._dataset_indices(batch) for batch in batches]
+
+    def _dataset_indices(self, batch: list[int]) -> NDArray[np.int64]:
+        """Translate the sampler's indices, which are into the loader's whole dataset, to those of `dataset`."""
+        return np.array(batch if self._places is None else [self._places[index] for index in batch], np.int64)
 
     @property
     def has_batch_sampler(self) -> bool:
@@ -109,7 +113,7 @@ class UserLoader:
             batches = _trial_epoch(self._loader, is_whole=True)
         if not batches:
             raise DatasetError(_NO_BATCH)
-        return np.array(batches[0] if self._places is None else [self._places[one] for one in batches[0]], np.int64)
+        return self._dataset_indices(batches[0])
 
     def expected_draws(self) -> NDArray[np.float64]:
         """How often each sample of `dataset` is drawn in an epoch. Where no formula gives that, trial epochs do."""

@@ -4,7 +4,7 @@ An instance comes from the user's own builder, because `copy.deepcopy` drops hoo
 shared memory, and leaves closures pointing at the original.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from contextlib import chdir
 from pathlib import Path
 from typing import Any
@@ -74,8 +74,7 @@ class ModelFactory:
         tensors = named_tensors(self.template)
         if not all(_is_equal(tensor, tensors.get(name)) for name, tensor in named_tensors(model).items()):
             return False
-        layers = zip(model.modules(), self.template.modules(), strict=False)
-        pairs = ((value, vars(other).get(key)) for layer, other in layers for key, value in vars(layer).items())
+        pairs = _attribute_pairs(model, self.template)
         # A hook computes a tensor with a graph anew in each forward pass, as for pruning or weight normalisation.
         return all(getattr(value, "grad_fn", None) or _is_equal(value, original) for value, original in pairs)
 
@@ -111,8 +110,14 @@ def _is_independent_equal(model: nn.Module, template: nn.Module, shared: Collect
             return False
         if name not in shared and not _is_equal(tensor, original):
             return False
-    layers = zip(model.modules(), template.modules(), strict=False)
-    return all(_is_equal(value, vars(other).get(key)) for layer, other in layers for key, value in vars(layer).items())
+    return all(_is_equal(value, original) for value, original in _attribute_pairs(model, template))
+
+
+def _attribute_pairs(model: nn.Module, template: nn.Module) -> Iterator[tuple[Any, Any]]:
+    """Yield each plain attribute of each layer, with the template's."""
+    for layer, other in zip(model.modules(), template.modules(), strict=False):
+        for key, value in vars(layer).items():
+            yield value, vars(other).get(key)
 
 
 def _is_equal(value: Any, other: Any) -> bool:

@@ -93,7 +93,7 @@ def installation(tmp_path):
 
 
 def run(installation, **settings):
-    """What the recipe has seen: the part that must not depend on its start, and the rest."""
+    """Run the recipe, and return its process's properties: those that a fork must preserve, and the others."""
     count_samples(installation, Path(installation.folder), RecipeConfig(device="cpu", **settings))
     return json.loads((Path(installation.state) / "seen").read_text())
 

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial, wraps
 from pathlib import Path
 from types import FrameType, ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 from unittest.mock import patch
 
 import numpy as np
@@ -30,6 +30,14 @@ _torch = AfterImport("torch")
 _SEEDING = re.compile("seed|determinism")
 """In the names of the functions with which libraries seed all generators, such as `set_seed`."""
 
+_NUMPY_NOISE = ("normal", "standard_normal", "randn", "multivariate_normal", "laplace", "exponential", "gamma")
+"""The distributions of the Gaussian and Laplace mechanisms. Uniform draws are not among them: they also split data."""
+
+_NOISE_IS_SECRET = (
+    "training sets a seed, but a node draws Gaussian and Laplace noise from its secret seed: for such draws that must "
+    "be equal in all rounds or at all sites, use a generator of your own"
+)
+
 
 def seed_fixed(seed: int) -> None:
     """Seed the generators reproducibly."""
@@ -45,6 +53,14 @@ def seed_secretly(entropy: str) -> None:
     _torch.set(lambda torch: _fill_torch(torch, torch.manual_seed, entropy))
 
 
+class _Generator(NamedTuple):
+    """A global generator's functions. `key` replaces its state with a hash of that state and a secret."""
+
+    get_state: Callable[[], Any]
+    set_state: Callable[[Any], object]
+    key: Callable[[str], None]
+
+
 class _SeedGuard:
     """Keeps the global generators secret when training code seeds them.
 
@@ -58,16 +74,18 @@ class _SeedGuard:
         self._is_waiting = False
         self._public_seeds: list[str] = []
         self._wrappers: dict[Callable[..., Any], Callable[..., Any]] = {}
-        self._torch = AfterImport("torch")
+        self._noise_draws = 0
+        self._torch, self._scipy = AfterImport("torch"), AfterImport("scipy.stats")
 
     @contextmanager
     def guarding(self, entropy: str, *, may_split: bool = False) -> Iterator[None]:
         """Guard the enclosed training code. Without `entropy`, seeds apply as they are, and are only reported.
 
         With `may_split`, the code may draw its train/test split from its seed, as a Flower client does in every call.
-        Seeds then hold until noise can follow: the first backward pass, or a library's Gaussian draw from NumPy.
+        Seeds then hold until the first backward pass, except for Gaussian and Laplace draws, which are always secret.
         """
         self._entropy, self._reported, self._is_waiting, self._public_seeds = entropy, set(), may_split, []
+        self._noise_draws = 0
         with ExitStack() as stack:
             stack.callback(setattr, self, "_entropy", None)
             stack.callback(self._torch.set, lambda _: None)
@@ -75,13 +93,23 @@ class _SeedGuard:
             self._wrap(stack, np.random.seed, partial(self._seed, "numpy.random.seed", _key_numpy))
             self._torch.set(partial(self._wrap_torch, stack))
             if may_split:
-                self._wrap(stack, np.random.normal, self._draw_normal)
+                self._wrap_noise(stack)
             yield
         if self._public_seeds:
             warn(
-                f"training calls {self._public_seeds[0]}, which replaces the node's secret seed: if the app adds noise "
-                "for privacy, remove that call, or other members can subtract the noise"
+                f"training calls {self._public_seeds[0]}, so other members can repeat its uniform draws: if the app "
+                "makes privacy noise from those, as in randomised response, remove that call"
             )
+
+    def _wrap_noise(self, stack: ExitStack) -> None:
+        from_numpy = partial(self._draw_noise, _Generator(np.random.get_state, np.random.set_state, _key_numpy))
+        for name in _NUMPY_NOISE:
+            self._wrap(stack, getattr(np.random, name), from_numpy)
+        from_python = partial(self._draw_noise, _Generator(random.getstate, random.setstate, _key_python))
+        for function in (random.gauss, random.normalvariate, random.expovariate):
+            self._wrap(stack, function, from_python)
+        stack.callback(self._scipy.set, lambda _: None)
+        self._scipy.set(lambda stats: self._wrap_method(stack, stats.rv_continuous, "rvs", from_numpy))
 
     def _wrap_torch(self, stack: ExitStack, torch: Any) -> None:
         key = partial(_key_torch, torch, torch.manual_seed)
@@ -91,15 +119,27 @@ class _SeedGuard:
             self._wrap(stack, function, self._seed_gpu)
         if self._is_waiting:
             self._wrap(stack, torch.autograd.backward, self._backward)
+            draw = partial(self._draw_noise, _Generator(torch.get_rng_state, torch.set_rng_state, key))
+            for function in (torch.randn, torch.randn_like, torch.normal):
+                self._wrap(stack, function, draw)
+                if hasattr(torch.jit, "script"):  # up to PyTorch 2.15; TorchScript cannot compile a wrapper
+                    torch.jit._builtins._register_builtin(self._wrappers[function], f"aten::{function.__name__}")
+            self._wrap_method(stack, torch.Tensor, "normal_", draw)
+            self._wrap_method(stack, torch.distributions.Laplace, "rsample", draw)
 
-    def _wrap(self, stack: ExitStack, function: Callable[..., Any], handler: Callable[..., Any]) -> None:
-        """Send a function's calls to a handler, in each module that has it, also by `from torch import manual_seed`."""
-
+    def _wrapper(self, function: Callable[..., Any], handler: Callable[..., Any]) -> Callable[..., Any]:
         @wraps(function)
         def guarded(*arguments: Any, **options: Any) -> Any:
             return (function if self._entropy is None else partial(handler, function))(*arguments, **options)
 
-        wrapper, name = self._wrappers.setdefault(function, guarded), function.__name__
+        return self._wrappers.setdefault(function, guarded)
+
+    def _wrap_method(self, stack: ExitStack, owner: type, name: str, handler: Callable[..., Any]) -> None:
+        stack.enter_context(patch.object(owner, name, self._wrapper(getattr(owner, name), handler)))
+
+    def _wrap(self, stack: ExitStack, function: Callable[..., Any], handler: Callable[..., Any]) -> None:
+        """Send a function's calls to a handler, in each module that has it, also by `from torch import manual_seed`."""
+        wrapper, name = self._wrapper(function, handler), function.__name__
         for module in list(sys.modules.values()):
             # Any other access would load a lazy module.
             if (
@@ -119,6 +159,8 @@ class _SeedGuard:
         return result
 
     def _seed_gpu(self, function: Callable[[int], None], seed: int) -> None:
+        if self._is_waiting and _package(sys._getframe(2)) != "torch":  # torch.manual_seed calls this too
+            self._public_seeds.append("torch.cuda.manual_seed")
         is_keyed = self._entropy and not self._is_waiting
         function(_gpu_seed(f"{self._entropy} {int(seed)}") if is_keyed else seed)
 
@@ -126,10 +168,26 @@ class _SeedGuard:
         self._end_waiting()
         return function(*arguments, **options)
 
-    def _draw_normal(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
-        if _is_library(sys._getframe(2)):  # the app's own draws may be synthetic data
-            self._end_waiting()
-        return function(*arguments, **options)
+    def _draw_noise(
+        self, generator: _Generator, function: Callable[..., Any], /, *arguments: Any, **options: Any
+    ) -> Any:
+        """Under a public seed, repeat the draw secretly. A later split continues from the public draw."""
+        if not self._public_seeds or any(options.get(name) is not None for name in ("generator", "random_state")):
+            return function(*arguments, **options)
+        if _NOISE_IS_SECRET not in self._reported and not _is_library(sys._getframe(2)):
+            self._reported.add(_NOISE_IS_SECRET)
+            warn(_NOISE_IS_SECRET)
+        result = function(*arguments, **options)
+        if not self._entropy:
+            return result
+        self._noise_draws += 1
+        public, entropy, self._entropy = generator.get_state(), self._entropy, None
+        try:
+            generator.key(f"{entropy} noise {self._noise_draws}")
+            return function(*arguments, **options)
+        finally:
+            generator.set_state(public)
+            self._entropy = entropy
 
     def _end_waiting(self) -> None:
         if self._is_waiting and self._entropy:
@@ -170,7 +228,7 @@ def _key_python(entropy: str) -> None:
 
 def _key_numpy(entropy: str) -> None:
     words = _words(f"{entropy} {np.random.bytes(16).hex()}", "numpy")
-    np.random.set_state(np.random.RandomState(words).get_state())
+    np.random.set_state(("MT19937", words, MT_WORDS, 0, 0.0))
 
 
 def _key_torch(torch: Any, manual_seed: Callable[[int], object], entropy: str) -> None:

@@ -182,6 +182,13 @@ def test_noise_follows_the_secret_while_a_scripts_split_stays_fixed(tmp_path):
     assert len({first[0]["0"][0], second[0]["0"][0], np.float32(np.random.RandomState(5).normal())}) == 3
 
 
+def test_an_apps_own_noise_is_secret_although_training_sets_a_seed(tmp_path):
+    code = SCRIPT.replace('config["lr"]', "(np.random.seed(1) or np.random.laplace())")
+    learner, tensors = started(installed(write_files(tmp_path / "script", {"client.py": IMPORTS + code}), PYTHON))
+    first, second = (learner.train(tensors, tmp_path, RecipeConfig(entropy=secret))[0]["0"][0] for secret in "ab")
+    assert len({first, second, np.float32(np.random.RandomState(1).laplace())}) == 3
+
+
 @pytest.mark.parametrize(
     "ending",
     ["", "if __name__ == '__main__': fl.client.start_client(server_address='', client=Client().to_client())"],

@@ -221,8 +221,16 @@ for step in range(40):
     assert "the script does not send 0.weight, 1.bias and 3 more" in warnings
 
 
-def test_training_draws_from_the_secret_seed(site, tmp_path):
-    learner, model = started(site(client="metrics = {'torch': torch.rand(()), 'numpy': np.random.rand()}"))
+@pytest.mark.parametrize(
+    "client",
+    [
+        "metrics = {'torch': torch.rand(()), 'numpy': np.random.rand()}",
+        "torch.manual_seed(1); np.random.seed(1); metrics = {'torch': torch.randn(()), 'numpy': np.random.normal()}",
+    ],
+    ids=["no seed", "own seed"],
+)
+def test_training_draws_from_the_secret_seed(site, tmp_path, client):
+    learner, model = started(site(client=client))
     first, again, other = (learner.train(model, tmp_path, replace(NODE, entropy=text))[1] for text in "aab")
     assert first == again
     assert all(first[name] != other[name] for name in first)

@@ -1,13 +1,13 @@
 """A recipe's randomness is secret on a node, and reproducible elsewhere."""
 
 import random
-import runpy
 import sys
 from dataclasses import replace
 from types import ModuleType
 
 import numpy as np
 import pytest
+import scipy.stats
 import torch
 
 from bflnode.fl.models.task_model import RecipeModel
@@ -161,15 +161,40 @@ def test_an_apps_seed_gives_its_split_and_not_the_noise_after_a_backward_pass():
         assert [one == other for one, other in zip(run(), public, strict=True)] == [True, False, False]
 
 
-def test_an_apps_seed_gives_its_synthetic_data_and_not_a_librarys_noise(tmp_path):
-    (library := tmp_path / "site-packages/privacy.py").parent.mkdir()
-    library.write_text("import numpy as np\ndef noise():\n    return np.random.normal()\n")
-    library_noise = runpy.run_path(str(library))["noise"]
+@pytest.mark.parametrize(
+    "draw",
+    [
+        lambda: np.random.normal(),
+        lambda: np.random.laplace(size=1)[0],
+        lambda: random.gauss(0, 1),
+        lambda: scipy.stats.laplace(scale=2).rvs(),
+        lambda: torch.randn_like(torch.ones(1)).item(),
+        lambda: torch.empty(1).normal_().item(),
+        lambda: torch.distributions.Laplace(0, 1).sample().item(),
+    ],
+)
+def test_an_apps_seed_gives_its_split_and_not_the_noise_that_precedes_it(draw):
+    def run():
+        random.seed(0), np.random.seed(0), torch.manual_seed(0)
+        noise = [draw(), draw()]
+        return noise, (random.random(), np.random.permutation(50).tolist(), torch.randperm(50).tolist())
 
-    def noise(entropy):
+    runs = [run()]
+    for entropy in ("", "secret", "secret", "other"):
         with guarded_seeds(entropy, may_split=True):
-            np.random.seed(0)
-            assert np.random.normal() == np.random.RandomState(0).normal()
-            return library_noise()
+            runs.append(run())
+    plain, checked, secret, again, other = (noise for noise, _ in runs)
+    assert (checked, again) == (plain, secret)
+    assert len({*plain, *secret, *other}) == 6
+    assert [split for _, split in runs] == [runs[0][1]] * 5
 
-    assert noise("") == noise("") != noise("secret") != noise("other")
+
+def test_an_apps_own_generator_gives_its_usual_draws():
+    def draws():
+        torch.manual_seed(0)
+        normal = torch.randn((), generator=torch.Generator().manual_seed(1)).item()
+        return normal, scipy.stats.norm.rvs(random_state=np.random.default_rng(1))
+
+    usual = draws()
+    with guarded_seeds("secret", may_split=True):
+        assert draws() == usual

@@ -33,10 +33,10 @@ class Source:
         files: Mapping[str, bytes],
         digest: str,
         modules: Mapping[str, ModuleType],
-        unselected: str,
+        data_files: str,
     ) -> None:
-        """Mark the modules, and let their classes' instances be pickled, unless the recipe has `unselected` files."""
-        self._unselected = unselected
+        """Mark the modules, and let their classes' instances be pickled, unless the recipe has `data_files`."""
+        self._data_files = data_files
         self._arguments, self.modules = (importer, files, digest), dict(modules)
         for module in modules.values():
             setattr(module, _SOURCE, self)
@@ -55,9 +55,9 @@ class Source:
         return self
 
     def __reduce__(self) -> tuple[Any, ...]:
-        if self._unselected:
+        if self._data_files:
             raise pickle.PicklingError(
-                f"the pickle would contain files of the recipe that may hold data ({self._unselected}): save the "
+                f"the pickle would contain files of the recipe that may hold data ({self._data_files}): save the "
                 "model's state_dict instead"
             )
         return _imported, (*self._arguments, tuple(self.modules))

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from bflnode.fl.support.characters import is_printable
 
-from .folder import MAX_DEPTH, MAX_FILES, recipe_digest, recipe_files, stored_digest, stored_files, unselected_files
+from .folder import MAX_DEPTH, MAX_FILES, possible_data, recipe_digest, recipe_files, stored_digest, stored_files
 from .installation import RecipeError
 
 MAX_CODE_BYTES = 2**20
@@ -34,14 +34,14 @@ def packed_code(folder: Path, digest: str) -> str:
     """The files that a recipe's hash covers; empty if they exceed `MAX_CODE_BYTES`.
 
     Raises:
-        RecipeError: the folder cannot be read, has another hash, or has files that a new recipe would leave out.
+        RecipeError: the folder cannot be read, has another hash, or has files that may hold data.
     """
     if sum((folder / name).stat().st_size for name in recipe_files(folder, digest)) > MAX_CODE_BYTES:
         return ""
     with tempfile.TemporaryDirectory(prefix="bflnode-recipe-") as copy:
         if recipe_digest(folder, Path(copy), digest) != digest:
             raise RecipeError(f"{folder} is not the recipe {digest[:12]}")
-        if others := unselected_files(Path(copy)):
+        if others := possible_data(Path(copy)):
             raise RecipeError(f"it has files that may hold data ({others}), so the export is as with --no-code")
         files = read_files(Path(copy))
     if not all(map(_is_safe, files)):

@@ -113,6 +113,20 @@ def unselected_files(copy: Path) -> str:
     return file_list(sorted(set(stored_files(copy)) - set(recipe_files(copy))))
 
 
+def possible_data(copy: Path) -> str:
+    """The `file_list` of the files that keep a recipe's copy out of model files and pickles; empty for none.
+
+    These are its `unselected_files`, and named files in a format for samples. The format decides because the source of
+    a dataset is often unknown, as for a program's arrays or an import before release 0.14.0.
+    """
+    from bflnode.fl.images.data_files import is_data_file, is_text_table  # only exports need these readers
+
+    named = (name for name in stored_files(copy) if not is_source(name))
+    return unselected_files(copy) or file_list(
+        [name for name in named if is_data_file(copy / name) or is_text_table(copy / name)]
+    )
+
+
 def left_out_note(folder: Path, output: str | None = None, expected: str = "") -> str:
     """Advice on the files and folders that are not in the recipe, although a text has their names; otherwise empty.
 

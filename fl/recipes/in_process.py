@@ -12,7 +12,7 @@ from types import ModuleType
 
 from ._pickling import Source
 from .carried_code import read_files
-from .folder import recipe_digest, unselected_files
+from .folder import possible_data, recipe_digest
 from .installation import RecipeError
 from .runner.start_method import forking_by_default
 from .source_text import source_text
@@ -44,14 +44,14 @@ def imported_recipe(folder: Path, digest: str) -> Iterator[ModuleType]:
         if recipe_digest(folder, copy, digest) != digest:
             raise RecipeError(f"{folder} is not the recipe {digest[:12]}: restore its files")
         files, modules = read_files(copy), dict[str, ModuleType]()
-        unselected = unselected_files(copy)
+        data_files = possible_data(copy)
         with _importable(copy, modules):
             with _inside(copy, ()):
                 code = importlib.import_module("recipe")
             yield code
         # An installed package can have the name of one of the recipe's folders.
         own = {name: one for name, one in modules.items() if str(getattr(one, "__file__", "")).startswith(str(copy))}
-        Source(imported_recipe, files, digest, own, unselected)
+        Source(imported_recipe, files, digest, own, data_files)
 
 
 @contextmanager

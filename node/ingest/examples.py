@@ -5,10 +5,8 @@ import os
 from itertools import islice
 from pathlib import Path
 
-from bflnode.fl.images.file_tree import is_image_file
-from bflnode.fl.images.formats import REMEDIES, full_suffix
+from bflnode.fl.images.data_files import is_data_file
 from bflnode.fl.loaders.datasets import KINDS
-from bflnode.fl.tables.readers.formats import TABLE_SUFFIXES, format_suffix
 
 PREFIX = "example:"
 """Before an example's name, it selects the example whatever files exist."""
@@ -30,9 +28,6 @@ _PUBLISHED_FILES = {
     "svhn": "train_32x32.mat",
 }
 """By dataset kind, a pattern that a folder matches if it holds that dataset as it was published."""
-
-_DATA_SUFFIXES = (TABLE_SUFFIXES - {".txt"}) | {".npz", ".npy", ".h5", ".hdf5", ".mat", ".zip", ".tar", ".tgz"}
-"""Besides images. A folder of code often has a `requirements.txt`."""
 
 _log = logging.getLogger(__name__)
 
@@ -95,6 +90,4 @@ def _holds_data(path: Path) -> bool:
 
 
 def _is_data_file(file: Path) -> bool:
-    if file.name.startswith(".") or not file.is_file():
-        return False
-    return format_suffix(file) in _DATA_SUFFIXES or full_suffix(file) in REMEDIES or is_image_file(file)
+    return not file.name.startswith(".") and file.is_file() and is_data_file(file)

@@ -1,7 +1,10 @@
 """A site's data stays out of a recipe, and out of the files that carry one."""
 
+import json
 import pickle
+import random
 import shutil
+from contextlib import nullcontext
 
 import pytest
 
@@ -66,6 +69,40 @@ def test_a_pickle_does_not_take_the_data_of_such_a_recipe(tmp_path):
     assert b"secret" not in pickle.dumps(new.Net())
     with pytest.raises(pickle.PicklingError, match=r"patients\.csv"):
         pickle.dumps(old.Net())
+
+
+def table(separator, encoding="utf-8"):
+    rows = [("age", "ill"), *((str(age), "no") for age in range(20, 40))]
+    return "\n".join(map(separator.join, rows)).encode(encoding)
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "is_data"),
+    [
+        ("patients.CSV", b"", True),
+        ("north.parquet", b"", True),
+        ("shard.npz", b"", True),
+        ("scans/ill/1.png", b"", True),
+        ("scans/IM0001", bytes(128) + b"DICM", True),
+        ("export.txt", table("\t", "utf-16"), True),
+        ("export.txt", table(" "), True),
+        ("export.2026", table(";"), True),
+        ("vocabulary.txt", b"the\n,\n;\nof\n" * 20, False),
+        ("config.json", json.dumps(dict.fromkeys(range(50), 1), indent=1).encode(), False),
+        ("base.safetensors", random.Random(0).randbytes(10**5), False),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_named_data_enters_neither_a_model_file_nor_a_pickle_although_no_home_knows_it(
+    tmp_path, name, content, is_data
+):
+    write_files(tmp_path, {"recipe.py": "class Net:\n    pass\n", "bflnode.toml": "files = ['*']", name: ""})
+    (tmp_path / name).write_bytes(content)
+    with imported_recipe(tmp_path, digest := recipe_digest(tmp_path)) as code:
+        pass
+    for embed in (lambda: packed_code(tmp_path, digest).encode(), lambda: pickle.dumps(code.Net())):
+        with pytest.raises(Exception, match=rf"may hold data \({name}\)") if is_data else nullcontext():
+            assert name.encode() in embed()
 
 
 @pytest.mark.slow

@@ -4,7 +4,7 @@ import io
 from pathlib import Path
 
 from bflnode.fl.tables.readers.dialect import SPACES, separator_of
-from bflnode.fl.tables.readers.formats import TABLE_SUFFIXES, format_suffix
+from bflnode.fl.tables.readers.formats import TABLE_SUFFIXES, format_suffix, is_documentation
 
 from .file_tree import is_image_file
 from .formats import REMEDIES, full_suffix
@@ -28,12 +28,12 @@ def is_data_file(file: Path) -> bool:
 
 
 def is_text_table(file: Path) -> bool:
-    """Whether a file of any name starts like delimited text; raises `OSError`."""
+    """Whether a file, other than a README or the like, starts like delimited text; raises `OSError`."""
     with file.open("rb") as content:
         head = content.read(HEAD_BYTES)
     text = head.decode("utf-16" if head.startswith((b"\xff\xfe", b"\xfe\xff")) else "latin-1", "replace")
     lines = [line.strip() for line in io.StringIO(text, newline=None) if not line.isspace()]
-    if "\0" in text or len(lines) < MIN_TABLE_LINES:
+    if "\0" in text or len(lines) < MIN_TABLE_LINES or is_documentation(file):
         return False
     separator = separator_of(text)
     # A line of JSON only ends with its comma.

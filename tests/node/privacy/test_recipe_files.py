@@ -88,6 +88,7 @@ def table(separator, encoding="utf-8"):
         ("export.txt", table(" "), True),
         ("export.2026", table(";"), True),
         ("vocabulary.txt", b"the\n,\n;\nof\n" * 20, False),
+        ("base/README.md", table(" | "), False),
         ("config.json", json.dumps(dict.fromkeys(range(50), 1), indent=1).encode(), False),
         ("base.safetensors", random.Random(0).randbytes(10**5), False),
     ],

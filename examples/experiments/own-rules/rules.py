@@ -34,12 +34,13 @@ class Merit(Bfln):
 
 
 class FreeRider(Attack):
-    """Sends the mean of the honest updates, disguised by noise."""
+    """Sends the mean update of the last three rounds, disguised by noise."""
 
     name = "free-rider"
+    history_rounds = 3
 
     def send(self, seen):
-        deltas = [update.delta for update in seen.honest or [seen.own]]
-        mean = np.mean(deltas, axis=0)
-        noise = np.random.default_rng(seen.seed).normal(0, self.strength * mean.std(), len(mean))
+        deltas = [update.delta for updates in seen.history for update in updates]
+        mean = np.mean(deltas, axis=0) if deltas else 0
+        noise = np.random.default_rng(seen.seed).normal(0, self.strength / 1000, len(seen.own.delta))
         return seen.own.with_delta(mean + noise)

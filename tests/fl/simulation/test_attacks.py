@@ -2,7 +2,8 @@ import numpy as np
 import pytest
 
 from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes
-from bflnode.fl.simulation.attacks import Attack, AttackError
+from bflnode.fl.methods.method import ClientUpdate
+from bflnode.fl.simulation.attacks import Attack, AttackError, AttackInput
 from bflnode.fl.tensors.weights import Tensor
 
 
@@ -47,6 +48,20 @@ def test_several_attackers_share_a_replacement_out() -> None:
 def test_a_lazy_client_sends_what_it_received_and_a_copier_what_another_sent() -> None:
     assert forged("lazy") == [1.0, 1.0]
     assert forged("copy") in ([7.0, 7.0], [8.0, 8.0], [9.0, 9.0])
+
+
+def test_a_replay_adds_the_mean_of_the_others_previous_updates_and_uses_nothing_of_this_round() -> None:
+    def update(client: int, received: float, sent: float) -> ClientUpdate:
+        before, after = (model(value, value) | {"n.running_var": model(value)["w"]} for value in (received, sent))
+        return ClientUpdate(client=client, samples=1, histogram=(1,), received=before, tensors=after)
+
+    def replayed(*history: tuple[ClientUpdate, ...]) -> dict[str, list[float]]:
+        own = update(2, 10, 50)
+        seen = AttackInput(round=2, seed=1, own=own, honest=(update(0, 10, 70),), attackers=(own,), _history=history)
+        return {name: tensor.tolist() for name, tensor in Attack(name="replay", strength=2).send(seen).items()}
+
+    assert replayed() == {"w": [10, 10], "n.running_var": [10]}
+    assert replayed((update(0, 1, 2), update(1, 5, 8), update(2, 1, 90))) == {"w": [14, 14], "n.running_var": [10]}
 
 
 def test_noise_is_drawn_by_the_seed() -> None:

@@ -191,6 +191,72 @@ def test_an_attack_sees_the_honest_updates_and_meets_the_ledger(make):
     assert column(folder, "payouts.csv", "exclusion", client=5) == ["none", "none", "oversized"]
 
 
+@pytest.mark.parametrize("method", ["fedavg", "prior-rows"])
+def test_an_attack_reads_the_last_rounds_as_they_were_sent_also_after_an_interruption(make, method):
+    rules = """SENT = {}
+def facts(update):
+    return update.client, update.samples, update.histogram, update.delta.tobytes()
+class Mine(Attack):
+    name = "mine"
+    history_rounds = 2
+    def send(self, seen):
+        expected = [SENT[number] for number in range(max(seen.round - 2, 1), seen.round)]
+        assert [list(map(facts, updates)) for updates in seen.history] == expected
+        for updates in seen.history:
+            updates[0].tensors.clear()
+        seen.own.tensors.update(seen.own.with_delta(seen.own.delta / 2))
+        if seen.own.client == 4:
+            SENT[seen.round] = list(map(facts, seen.honest))
+        SENT[seen.round].append(facts(seen.own))
+        return seen.own.tensors
+"""
+    folder = run(make(rules, [method], attack={"name": "mine", "share": 0.34}, rounds=5), stop_after=3)
+
+    assert describe(run(open_folder(folder.path)))["state"] == "done"
+
+
+def test_only_the_rounds_that_an_attack_will_read_stay_on_disk(make):
+    def models(name, share=0.2, stop_after=None):
+        settings = {"attack": {"name": name, "share": share}, "rounds": 5}
+        folder = run(make(None, ["fedavg"], f"{name}-{share}-{stop_after}", **settings), stop_after=stop_after)
+        return len(list(folder.path.glob("runs/*/models/*")))
+
+    assert models("lazy", stop_after=4) == models("replay", 0, stop_after=4) == models("replay") == 1
+    assert models("replay", stop_after=2) == models("replay", stop_after=4) == 1 + 1 + 6  # next, last, and updates
+
+
+@pytest.mark.slow
+def test_replay_gives_the_same_results_with_workers_and_interruptions(make):
+    settings = {"attack": {"name": "replay", "share": 0.34}, "sample": 5, "rounds": 4}
+    methods = ["prior-rows", "wang", "ifca", "fedproto", "local"]
+    whole = run(make(None, methods, "whole", **settings))
+
+    parts = make(None, methods, "parts", **settings)
+    for jobs in (2, 1, 1, 1, 2):
+        run(open_folder(parts.path), jobs=jobs, stop_after=2)
+    run(open_folder(parts.path))
+
+    assert results(parts) == results(whole)
+
+
+def test_a_replay_passes_copy_detection_and_is_paid_by_cluster_size(make):
+    folder = run(make(None, [{"name": "paa", "clusters": 1}], attack={"name": "replay", "share": 0.34}))
+
+    assert set(column(folder, "payouts.csv", "exclusion")) == {"none"}
+    assert len(set(column(folder, "payouts.csv", "net"))) == 1
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [("", "set `history_rounds = 1`"), ("history_rounds = -1", "is -1: give an"), ("history_rounds = 1.5", "is 1.5")],
+)
+def test_an_attack_that_reads_earlier_rounds_must_say_how_many(make, setting, message):
+    rules = f'class Mine(Attack):\n    name = "mine"\n    {setting}\n    def send(self, seen):\n        seen.history\n'
+
+    with pytest.raises(ExperimentError, match=re.escape(message)):
+        run(make(rules, ["fedavg"], attack={"name": "mine"}))
+
+
 def test_an_attack_can_poison_its_data(make):
     rules = """from dataclasses import replace
 class Mine(Attack):

@@ -132,6 +132,7 @@ def protection_steps() -> Iterator[Step]:
     cases = economy_runs.DATASETS.values()
     line = command(f"economy sizes --data {FOLDER} --runs {FOLDER}/pay-by-size.csv --json {RESULT}")
     yield Step("pay", "Is pay fair?", line, 20, files_of(cases), encoders_of(cases), resumes=True)
+    yield Step("free-riders", "Is pay fair?", command(f"free_riders --output {RESULT}"), 5, requirements=(FASHION,))
     question = "Does the noise protect?"
     yield Step("privacy/attack", question, command(f"privacy {FOLDER}/heart --output {RESULT}"), 10, HEART)
     for name, option in {"rows": "", "persons": "--unit"}.items():

@@ -22,7 +22,7 @@ from pathlib import Path
 import click
 import pandas as pd
 
-from benchmarks import amounts, economy, evidence_tables, fault_tables, gam, result_plots, sampled_clients
+from benchmarks import amounts, economy, evidence_tables, fault_tables, free_riders, gam, result_plots, sampled_clients
 from benchmarks.evidence import ROOT, STEPS, selected_steps
 from benchmarks.evidence_runner import DONE, RECORD, Record, Step, git, read_record, state
 from benchmarks.evidence_tables import Folders
@@ -169,6 +169,7 @@ BLOCKS = {
     "exports": Block(["exports"], fault_tables.exports),
     "pay-shares": Block(["pay"], partial(evidence_tables.pay, economy.share_cells, "measure")),
     "pay-cheats": Block(["pay"], partial(evidence_tables.pay, economy.cheat_cells, "multiple of the honest share")),
+    "free-riders": Block(["free-riders"], from_records(free_riders.share_table)),
     "attack": Block(["privacy/attack"], evidence_tables.attack),
     "audit": Block(["privacy/audit-*"], evidence_tables.audit),
     "demo": Block(["demo"], evidence_tables.demo),

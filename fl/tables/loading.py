@@ -26,8 +26,10 @@ from .draft.drafting import DRAFT_WARNING, Draft, drafted
 from .draft.mapped_values import value_mapping, with_mapped_names, with_mapped_values
 from .encoding import encoded
 from .mapping_file import (
+    for_later_table,
     known_columns,
     load_mapping,
+    stored_entries,
     used_time_columns,
     without_columns,
 )
@@ -65,6 +67,8 @@ class TableOptions:
         schema_file: the file that has the schema, for advised commands; None if it is unknown.
         unoffered: columns left out of a data dictionary or a draft, which the column mapping may still name.
         excluded: columns that the owner excludes and the schema lacks. The file must have them, and none is read.
+        stored: for data that a trained model is evaluated on, the mapping of the site's dataset. As in `load_rows`, it
+            applies where `answers` say nothing, and leaves out no row.
         shared_read: may already hold the table.
         accepts_unlisted: given the finding's text, whether the owner counts values that the schema does not list as
             `other`. It comes from commands that have `--accept-unlisted`; None refuses such a table.
@@ -80,6 +84,7 @@ class TableOptions:
     schema_file: Path | None = field(default=None, compare=False)
     unoffered: Container[str] = ()
     excluded: tuple[str, ...] = field(default=(), kw_only=True)
+    stored: bytes = field(default=b"", kw_only=True, repr=False)
     shared_read: SharedRead | None = field(default=None, compare=False, repr=False)
     accepts_unlisted: Callable[[str], bool] | None = field(default=None, compare=False, repr=False)
     _review: "Callable[[Path, TableOptions], TableOptions] | None" = field(default=None, compare=False, repr=False)
@@ -222,12 +227,18 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
         if options.schema.is_dictionary:
             raise DatasetError("a data dictionary has no target, because each task names its own: omit --outcome")
         mapping = replace(mapping, column={**mapping.column, options.schema.target: options.target})
+    earlier, own = None, mapping
+    if options.schema is not None and options.stored:
+        earlier, own = stored_entries(options.stored, mapping, options.schema)
+        mapping = own.after(earlier)
     if options.schema is None:
         reading = replace(mapping.reading, max_columns=MAX_DRAFT_COLUMNS, stored_units=False if is_for_draft else None)
     else:
         reading = replace(mapping.reading, stored_units=options.schema.version == 1)
     reading = replace(reading, known_names=known_columns(options.schema, mapping, options.unit, options.target))
     whole = (options.shared_read or SharedRead(progress)).second(path, reading)
+    if earlier is not None:
+        mapping = own.after(for_later_table(earlier, whole))
     if options.schema is not None:
         _check_excluded(whole, options.schema, mapping, options.excluded)
     stated = options.unit or mapping.unit

@@ -12,6 +12,7 @@ from .checks import time_zones
 from .checks.mapped_cells import mapping_text
 from .readers.in_memory import MemoryTable
 from .schemas.columns import DATE, NumberColumn
+from .schemas.derived import can_derive
 from .schemas.mapping import MAX_BYTES, NO_UNIT, ColumnMapping, mapping_beside, parse_mapping
 from .schemas.numeric_codes import unquoted_code_fault
 from .schemas.schema import Schema
@@ -54,6 +55,26 @@ def without_columns(mapping: ColumnMapping, names: Container[str]) -> ColumnMapp
         for key in _BY_SCHEMA_COLUMN
     }
     return replace(mapping, **kept)
+
+
+def stored_entries(stored: bytes, own: ColumnMapping, schema: Schema) -> tuple[ColumnMapping, ColumnMapping]:
+    """A site's `stored` mapping and a later table's `own`, without the columns that a model does not use."""
+    earlier = parse_mapping(stored, Path("the stored column mapping"))
+    used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
+    unused = {*earlier.column, *earlier.factor, *earlier.offset, *earlier.value} - used
+    return without_columns(replace(earlier, leave_out={}, unit=""), unused), without_columns(own, unused)
+
+
+def for_later_table(earlier: ColumnMapping, table: Table) -> ColumnMapping:
+    """An earlier table's mapping, without the column names that `table` lacks. Those are looked for again."""
+    here = {name: own for name, own in earlier.column.items() if not own or table.has(own) or can_derive(table, own)}
+    return replace(earlier, column=here)
+
+
+def after_stored(own: ColumnMapping, stored: bytes, table: Table) -> ColumnMapping:
+    """The mapping of a table of texts or image labels, completed as `TableOptions.stored` describes."""
+    earlier = replace(parse_mapping(stored, Path("the stored column mapping")), leave_out={}, unit="")
+    return own.after(for_later_table(earlier, table)) if stored else own
 
 
 def prediction_mapping(text: bytes, schema: Schema) -> str:

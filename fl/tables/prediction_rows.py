@@ -19,13 +19,12 @@ from .checks.parsing import parse_table
 from .checks.questions import open_questions
 from .checks.rules import check_column_rules
 from .encoding import encoded_inputs
-from .mapping_file import known_columns, table_mapping, used_time_columns, without_columns
+from .mapping_file import for_later_table, known_columns, stored_entries, table_mapping, used_time_columns
 from .readers.in_memory import MemoryTable
 from .readers.reading import read_source
 from .schemas.columns import DATE, CategoryColumn, NumberColumn
-from .schemas.derived import can_derive
 from .schemas.findings import Finding, UnitFinding, WeakUnitFinding, mapping_line
-from .schemas.mapping import ColumnMapping, parse_mapping
+from .schemas.mapping import ColumnMapping
 from .schemas.python_values import texts_by_value
 from .schemas.schema import Schema
 from .schemas.translation import Translated, translated
@@ -82,22 +81,12 @@ def load_rows(
         DatasetError: it can't be read.
     """
     own, place = table_mapping(source, mapping)
-    earlier = parse_mapping(stored, place)
-    # The mapping of a registered table also covers the columns that this model does not use.
-    used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
-    unused = {*earlier.column, *earlier.factor, *earlier.offset, *earlier.value} - used
-    own, earlier = without_columns(own, unused), without_columns(earlier, unused)
+    earlier, own = stored_entries(stored, own, schema)
     reading = replace(own.after(earlier).reading, for_prediction=True, stored_units=schema.version == 1)
     if isinstance(source, MemoryTable):
         source = replace(source, spellings=_spellings(schema, own.after(earlier)))
     table = read_source(source, replace(reading, known_names=known_columns(schema, own.after(earlier))), progress)
-    # Columns that are called otherwise here than in the earlier table are looked for again.
-    here = {
-        name: column
-        for name, column in earlier.column.items()
-        if not column or table.has(column) or can_derive(table, column)
-    }
-    site = own.after(replace(earlier, column=here))
+    site = own.after(for_later_table(earlier, table))
     outcomes = [schema.target, *(column.name for column in schema.outcome_columns)]
     site = replace(site, column={**site.column, **dict.fromkeys(outcomes, "")})
     # Predictions stay at the site, so the privacy questions about guesses that depend on one row need no answer.

@@ -220,7 +220,7 @@ class StewardViews:
             found, name = self._result(task, number, cluster)  # the node fetches it again
         if not (found["is_stored"] or "withheld" in found):
             raise InspectionError("the node is still looking for the model among its peers: try again in a minute")
-        return name, shared_file(self._home, found)
+        return name, shared_file(self._home, found, task)
 
     def served_model(self, reference: str) -> tuple[str, bytes]:
         """The file of a task's model in service."""

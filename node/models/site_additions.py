@@ -43,20 +43,24 @@ def with_table(description: ModelDescription, table: Shard | None, *, is_persona
     if not is_personal:
         return replace(description, scaling=SITE_SCALING if is_own else "")
     schema = description.schema or table.schema.decode()
-    mapping = (
-        "" if description.column_mapping else prediction_mapping(table.answers, Schema.from_bytes(schema.encode()))
-    )
-    return replace(description, site_schema="" if description.schema else schema, site_mapping=mapping, scaling="")
+    mapping = prediction_mapping(table.answers, Schema.from_bytes(schema.encode()))
+    site_schema = "" if description.schema else schema
+    return replace(description, site_schema=site_schema, site_mapping=mapping, column_mapping="", scaling="")
 
 
 def site_notices(description: ModelDescription) -> list[str]:
     """The warnings for a written file about the site's parts that it has or lacks."""
     mapping = "The file contains this site's column mapping, which may quote single persons' cells."
+    shared = (
+        "The file contains this site's column mapping, and reads tables with this site's names, units and codes. For "
+        "other sites, `bflnode task result --no-mapping` writes the global model without it."
+    )
     scaling = (
         "Each site scales this model's table by its own schema, so the global model's file takes no table: predict "
         "with `bflnode model predict` in a site's home, or write a site's own model."
     )
-    return [text for text, applies in ((mapping, description.site_mapping), (scaling, description.scaling)) if applies]
+    notices = {mapping: description.site_mapping, shared: description.column_mapping, scaling: description.scaling}
+    return [text for text, applies in notices.items() if applies]
 
 
 def table_about(schema: Schema) -> dict[str, Any]:

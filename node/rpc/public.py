@@ -108,9 +108,9 @@ class PublicMethods(RpcMethods):
         """A refusal can depend on the site's rows."""
         return LOCAL_REASON if super()._obstacle(task) else ""
 
-    def _open_model(self, found: learning_types.Model) -> ModelAnswer:
-        """Without the class names and input records of the site's datasets."""
-        return open_model(found, ())
+    async def _open_model(self, found: learning_types.Model) -> ModelAnswer:
+        """Without the class names, input records and column mappings of the site's datasets."""
+        return await self._in_thread(open_model, found, ())
 
 
 class _EmptyJournal(Journal):

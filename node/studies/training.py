@@ -12,7 +12,7 @@ from statistics import fmean
 from typing import TYPE_CHECKING
 
 from bflnode.fl.data.class_rates import GivenRates
-from bflnode.fl.models.model_file import digest_without_status
+from bflnode.fl.models.model_file import description_in, digest_without_status
 from bflnode.node.actions.prediction.local_models import HomeWork, evaluation_failure, recipe_cautions, task_records
 from bflnode.node.actions.prediction.results import download_progress
 from bflnode.node.actions.waiting import PhaseLines
@@ -255,7 +255,8 @@ class TrainingResults:
         if path.exists() and not (path.is_file() and (force or _has_model(path, content))):
             raise FileExistsError(f"{path} already exists: choose another name, or give force=True")
         is_shared = site is None and which in ("", "global") and class_rates is None and cluster is None
-        with atomic_file(path, is_private=not is_shared) as stream:
+        has_mapping = not form and bool(description_in(content).column_mapping)
+        with atomic_file(path, is_private=has_mapping or not is_shared) as stream:
             stream.write(content)
         for notice in notices:
             self._report(notice)

@@ -6,7 +6,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from bflnode.node.actions.errors import OperationError
-from bflnode.node.api.learning_types import Model
+from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.site_model_types import LOCAL_ONLY
 from bflnode.node.config.home import Home
 
@@ -14,7 +14,7 @@ EXPORT_TIMEOUT_S = 600.0
 """An own model's export starts its recipe, and a table's is fine-tuned first."""
 
 
-def shared_file(home: Home, found: Model) -> bytes:
+def shared_file(home: Home, found: Model, task: Task) -> bytes:
     """A model of the chain as `bflnode task result` writes it, with an own model's code."""
     from bflnode.node.models.class_sources import class_name_files
     from bflnode.node.models.model_code import with_code
@@ -25,7 +25,7 @@ def shared_file(home: Home, found: Model) -> bytes:
     from .local_models import stored_path
 
     description = complete_description(found, class_name_files(home, DatasetStore.of(home).sets, found))
-    description, _ = with_code(global_description(home, found, description), home, None)
+    description, _ = with_code(global_description(home, found, description, task=task), home, None)
     return with_description(Path(stored_path(found)).read_bytes(), description)
 
 

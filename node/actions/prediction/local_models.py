@@ -22,7 +22,6 @@ from bflnode.node.api.wait_types import Kind, PendingWork, download_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.ingest.recipes import RecipeStore
-from bflnode.node.models.model_files import task_model_of
 from bflnode.node.models.served_task import read_choice
 from bflnode.node.models.site_inputs import site_warning
 from bflnode.node.models.stored_models import StoredModel
@@ -66,6 +65,7 @@ def current_model(reader: Reader, notify: Notify = ignore, *, which: str | None 
         notify: receives the progress of a wait.
         which: the kind of model that the caller will apply, as for `chosen_kind`; None for the weights as they are.
             If the final scores choose that kind, this waits for them, so that successive calls use one model.
+            The global model depends on no work of the site.
         choice: parameters of the method `model`; by default the model that the node trains from next.
     """
     query = partial(checked_answer, reader, partial(reader.model, **choice), notify)
@@ -75,7 +75,7 @@ def current_model(reader: Reader, notify: Notify = ignore, *, which: str | None 
         ask_peers(reader, found)
         time.sleep(POLL_S)
     site = found.get("site")
-    if site is not None and reader.is_running:
+    if site is not None and reader.is_running and which != GLOBAL:
         kinds: list[Kind] = [PERSONALISATION] if "is_personalising" in site else []
         if which in ("", BEST_MODEL) and found["is_finished"] and site["status"] == "pending":
             kinds = [PERSONALISATION, FINAL_SCORES]
@@ -253,14 +253,16 @@ def fixed_dataset(home: Home, found: Model) -> str:
     return choice["dataset"] if (choice := advance_choice(home, found["task"])) else ""
 
 
-def own_data(home: Home, found: Model) -> Path:
+def own_data(home: Home, found: Model, task: Task | None = None) -> Path:
     """The `fixed_dataset` of a model's task; without one, a dataset that fits, or the first. The file may be missing.
 
-    This is the task's view of the dataset, if it needs one and that can be derived.
+    This is the task's view of the dataset, if it needs one and that can be derived. A caller in the node's own process
+    gives the `task`, so that the node does not query itself.
     """
     name = fixed_dataset(home, found)
-    with open_reader(home) as reader:
-        task = reader.task(reference=found["task"])
+    if task is None:
+        with open_reader(home) as reader:
+            task = reader.task(reference=found["task"])
     try:
         return task_dataset(home, task, name)
     except DatasetError, UnknownArchitecture:
@@ -277,17 +279,6 @@ def column_mapping(home: Home, task: str) -> bytes:
         return SiteMapping.of(load_shard(own_data(home, found), exact=False))
     except DatasetError:
         return b""
-
-
-def text_column(home: Home, found: Model) -> str:
-    """The column from which this home read the texts for a model's task; empty if it has none."""
-    encoder = task_model_of(found).manifest.preprocessing.encoder if found["defines_inputs"] else None
-    if encoder is None or encoder.modality != "text":
-        return ""
-    try:
-        return load_shard(own_data(home, found), exact=False).text_column
-    except DatasetError:
-        return ""
 
 
 def dataset_file(home: Home, name: str) -> Path:

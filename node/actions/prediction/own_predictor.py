@@ -170,10 +170,12 @@ class OwnPredictor(Predictor):
             self.spec.class_names or numbered_classes(self.spec.classes),
             self.dataset and self.dataset.schema,
         )
+        stored = self.dataset.answers if self.dataset else b""
+        table = TableOptions(finds_unit=False, target=target, stored=stored)
         options = LoadOptions(
             class_names=names,
             input_shape=self.input_shape,
-            table=TableOptions(finds_unit=False, target=target, schema=Schema.from_bytes(schema) if schema else None),
+            table=replace(table, schema=Schema.from_bytes(schema) if schema else None),
             preprocessing=self.preprocessing,
             text=text,
             labels=LabelOptions(finds_unit=False, target=target),
@@ -308,7 +310,7 @@ def site_model_file(home: Home, task: str, which: str, notify: Notify) -> bytes:
     if not found["defines_inputs"] and own_module(found) is None:
         return recipe_file(home, found, which, notify)[1]
     description = complete_description(found, class_name_files(home, DatasetStore.of(home).sets, found))
-    content = with_description(Path(stored_path(found)).read_bytes(), description)
+    content = with_description(Path(stored_path(found)).read_bytes(), global_description(home, found, description))
     with open_predictor(home, found, None, None, notify, which=which) as predictor:
         rates = ', class_rates="equal"' if assumes_equal_rates(found) else ""
         remedy = f'load_model(HOME, which="{GLOBAL}"{rates})'

@@ -156,11 +156,9 @@ def model_eval(
                 samples = _test_set(home, found, data)
             predictor, outputs = make_predictor(), None
             if samples is None:
-                read = partial(_read_labelled, home, found, file, text, target)
+                read = partial(_read_labelled, home, found, predictor, file, text, target)
                 samples, outputs = _read_by_record(home, found, predictor, file, target, read, prepared=prepared)
             warn_of_absent_classes(predictor)
-            if is_file:
-                _warn_of_differences(predictor, file)
             measured = _measure(home, found, predictor, samples, is_test_split=is_test_split, outputs=outputs)
     except MisfitError as error:
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
@@ -239,7 +237,9 @@ def _explicit(source: str) -> str:
     return explicit_source(source)
 
 
-def _read_labelled(home: "Home", found: "learning_types.Model", source: str, text: str, target: str) -> "LabelledData":
+def _read_labelled(
+    home: "Home", found: "learning_types.Model", predictor: "Predictor", source: str, text: str, target: str
+) -> "LabelledData":
     """Raw samples, prepared as the task's training data is."""
     from bflnode.fl.data.samples import concatenated
     from bflnode.fl.images.labels import LabelOptions
@@ -249,10 +249,12 @@ def _read_labelled(home: "Home", found: "learning_types.Model", source: str, tex
     from bflnode.node.ingest.datasets import read_data, summary_of
 
     model = trained_model(found)
+    stored = predictor.dataset.answers if predictor.dataset else b""
+    table = TableOptions(finds_unit=False, target=target, stored=stored)
     options = LoadOptions(
         class_names=description(home, found).class_names,
         input_shape=model.network.input_shape,
-        table=table_of_task(home, bytes.fromhex(found["schema"]), TableOptions(finds_unit=False, target=target)),
+        table=table_of_task(home, bytes.fromhex(found["schema"]), table),
         preprocessing=model.manifest.preprocessing,
         text=text,
         labels=LabelOptions(finds_unit=False, target=target),
@@ -291,19 +293,6 @@ def _read_by_record(
     inputs = predictor_inputs(predictor, warn, is_table=is_table, prepared=prepared)
     names = description(home, found).class_names
     return inputs.labelled(path if kind in (IMAGES, "npz") else None, names, target, read)
-
-
-def _warn_of_differences(predictor: "Predictor", source: str) -> None:
-    """Other data may need the local dataset's column mapping."""
-    from bflnode.fl.tables.schemas.mapping import mapping_beside
-    from bflnode.node.ingest.datasets import TABLE, kind_and_place
-
-    kind, path = kind_and_place(source)
-    has_mapping = predictor.dataset is not None and bool(predictor.dataset.answers)
-    if has_mapping and kind == TABLE and path is not None and not mapping_beside(path).is_file():
-        click.echo(
-            f"? your dataset's column mapping is not applied: if needed, copy it to {mapping_beside(path)}", err=True
-        )
 
 
 def _measure(

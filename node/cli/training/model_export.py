@@ -1,7 +1,6 @@
 """The commands `model get` and `model export`, which choose a model and write it to a file."""
 
 import shlex
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -53,7 +52,6 @@ from .predictor import announce_status, check_which, model_error, site_predictor
 from .task_wait import wait_for_model
 
 if TYPE_CHECKING:
-    from bflnode.fl.models.model_file import ModelDescription
     from bflnode.node.actions.prediction.predictor import Predictor
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
@@ -181,7 +179,7 @@ def model_get(
             found["applied"] = predictor.applied
         exported = exported_file(home, found, content, form, predictor)
         is_private = bool(which) or predictor is not None or _may_be_of_one_site(found, choice)
-        if is_described and form == "safetensors" and url is None:
+        if is_described and form == "safetensors":
             write_described(home, output, exported, includes_code=False, is_private=is_private)
         else:
             write_file(output, exported, is_private=is_private)
@@ -251,6 +249,8 @@ def model_export(
     states whether it has differential privacy, and whether its task was unfinished. An own model's safetensors file
     contains its code, which runs only with the user's trust: see `bflnode model code`.
     """
+    from bflnode.node.actions.prediction.file_contents import with_mapping
+    from bflnode.node.actions.waiting import ignore
     from bflnode.node.models.model_files import own_module
 
     if form is None:
@@ -277,7 +277,7 @@ def model_export(
         warn(_NOT_COMPARED)
     is_adapted = found["has_prior"] or kind == LOCAL_ONLY or bool(class_rates) or form != "safetensors"
     try:
-        predictor, has_mapping = None, False
+        predictor = None
         if found["defines_inputs"] or (is_adapted and own_module(found) is not None):
             if class_rates:
                 predictor = rated_predictor(home, found, which, class_rates)
@@ -285,26 +285,32 @@ def model_export(
                 predictor = site_predictor(home, found, None, None, which)
                 predictor = fitted_to_format(predictor.as_shared(), form) if which == GLOBAL else predictor
             found["applied"] = predictor.applied
-            description = file_description(home, found)
-            if found["defines_inputs"] and form == "safetensors":
-                description = _with_column_mapping(description, predictor)
-            content, has_mapping = stored_file(found, description), bool(description.column_mapping)
+            on_omission = warn if form == "safetensors" and not predictor.is_personal else ignore
+            description = file_description(home, found, on_omission)
+            if (
+                found["defines_inputs"]
+                and form == "safetensors"
+                and not description.schema
+                and (table := predictor._table())
+            ):
+                description = with_mapping(description, table, on_omission)
+            content = stored_file(found, description)
         elif class_rates:
             raise CommandError("this task's model does not assume equal class rates: leave out --class-rates")
         else:
             found, content = _recipe_file(home, found, which)
         exported = exported_file(home, found, content, form, predictor, raw_images=raw_images)
-        has_code, has_site_mapping = False, False
+        has_code, has_mapping = False, False
         if form == "safetensors":
             written = write_described(home, output, exported, includes_code=not no_code)
-            has_code, has_site_mapping = bool(written.code), bool(written.site_mapping)
+            has_code, has_mapping = bool(written.code), bool(written.column_mapping or written.site_mapping)
         else:
             write_file(output, exported)
     except ValueError as error:
         raise model_error(error) from error
     announce_model(found, as_json)
     answer = {**found, **(predictor.to_json() if predictor else {}), **announce_rates(found, predictor)}
-    answer |= {"output": str(output), "has_column_mapping": has_mapping or has_site_mapping, "has_code": has_code}
+    answer |= {"output": str(output), "has_column_mapping": has_mapping, "has_code": has_code}
     answer |= announce_status(found, predictor)
     is_personal = kind == LOCAL_ONLY or (predictor is not None and predictor.is_personal)
     if (
@@ -327,8 +333,6 @@ def model_export(
         warn(f"If this testnet is a trial that was interrupted, `{resume}` finishes it.")
     if not is_personal:
         warn_of_local_tensors(home, found)
-    if has_mapping:
-        warn("The file contains this site's column mapping, and reads tables with this site's names, units and codes.")
     if form == "safetensors" and found["defines_inputs"] and not as_json:
         click.echo(f"In Python: model = bflnode.load_model({str(output)!r})")
         if predictor is not None and (encoder := predictor.preprocessing.encoder) is not None:
@@ -360,28 +364,6 @@ def _kind_to_export(found: "learning_types.Model", which: str, options: list[str
             * (federated != GLOBAL)
         )
     return kind
-
-
-def _with_column_mapping(description: "ModelDescription", predictor: "Predictor") -> "ModelDescription":
-    """Add what `model predict` takes from the local dataset: its mapping, and its schema if the task has none."""
-    from bflnode.fl.tables.mapping_file import prediction_mapping
-    from bflnode.fl.tables.schemas.schema import Schema
-    from bflnode.fl.tables.shared_mapping import omission_warning, shared_mapping
-
-    dataset = predictor.dataset
-    if dataset is None or not dataset.schema:
-        return description
-    if not description.schema and dataset.input_shape != predictor.input_shape:  # the table of another task
-        return description
-    schema = description.schema or dataset.schema.decode()
-    columns = Schema.from_bytes(schema.encode())
-    mapping, rare = shared_mapping(dataset, columns)
-    if rare and predictor.is_personal:
-        mapping = prediction_mapping(dataset.answers, columns)
-        warn(f"The file may quote single persons' cells, from {', '.join(rare)} in the column mapping.")
-    elif rare:
-        warn(omission_warning(rare))
-    return replace(description, schema=schema, column_mapping=mapping)
 
 
 def _print_written(

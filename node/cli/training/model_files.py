@@ -1,11 +1,13 @@
 """Reads, converts and writes the model files of `model get`, `model export` and `task result`."""
 
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from bflnode.node.actions.waiting import ignore
 from bflnode.node.cli.console.options import CommandError, command_errors, rpc_token_file
 
 from .chosen_model import path_of
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
     from bflnode.node.actions.prediction.predictor import Predictor
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
+    from bflnode.node.support.wait_notices import Notify
 
 SHARED_EXPORT = "bflnode model get -o FILE"
 
@@ -30,9 +33,12 @@ def copy_model(found: "learning_types.Model", output: Path) -> None:
     write_file(output, stored_file(found, None), is_private=False)
 
 
-def export_model(home: "Home", found: "learning_types.Model", output: Path, *, includes_code: bool = True) -> None:
+def export_model(
+    home: "Home", found: "learning_types.Model", output: Path, *, includes_code: bool, includes_mapping: bool
+) -> None:
     """Like `copy_model`, with the classes, schema, preprocessing and an own model's code in the file's metadata."""
-    content = stored_file(found, file_description(home, found))
+    description = file_description(home, found, warn if includes_mapping else ignore)
+    content = stored_file(found, description if includes_mapping else replace(description, column_mapping=""))
     write_described(home, output, content, includes_code=includes_code, is_private=False)
 
 
@@ -60,21 +66,22 @@ def write_described(
     description = description_in(content)
     if includes_code and (description := carrying_code(home, description)).code:
         content = with_description(content, description)
-    write_file(output, storable(content), is_private=is_private)
+    write_file(output, storable(content), is_private=is_private or bool(description.column_mapping))
     for notice in site_notices(description):
         warn(notice)
     announce_code(description, output)
     return description
 
 
-def file_description(home: "Home", found: "learning_types.Model") -> "ModelDescription":
-    """The metadata for a shared model's file, including its class names and schema."""
+def file_description(home: "Home", found: "learning_types.Model", notify: "Notify" = ignore) -> "ModelDescription":
+    """The metadata for a shared model's file, including its class names, schema and this site's column mapping."""
     from bflnode.node.actions.prediction.file_contents import global_description
     from bflnode.node.cli.datasets.data import data_sets
     from bflnode.node.models.class_sources import class_name_files
     from bflnode.node.models.model_files import complete_description
 
-    return global_description(home, found, complete_description(found, class_name_files(home, data_sets(home), found)))
+    description = complete_description(found, class_name_files(home, data_sets(home), found))
+    return global_description(home, found, description, notify)
 
 
 def stored_file(found: "learning_types.Model", described: "ModelDescription | None") -> bytes:

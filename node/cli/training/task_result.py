@@ -75,6 +75,11 @@ PROOF_KEYS = (*ANCHOR_KEYS, "in_proof")
 @described_option
 @no_code_option
 @click.option(
+    "--no-mapping",
+    is_flag=True,
+    help="Leave this site's column mapping out of the file, which then takes the schema's names, units and codes.",
+)
+@click.option(
     "--csv",
     "tables",
     type=OwnPath(),
@@ -109,6 +114,7 @@ def task_result(
     best: bool = False,
     cluster: int | None = None,
     no_code: bool = False,
+    no_mapping: bool = False,
 ) -> None:
     """Fetch a task's global model, or an analysis' table, with a proof.
 
@@ -181,7 +187,7 @@ def task_result(
         asked = {"reference": found["id"], "number": proven_round, "task": found["task"]}
         proven = write_proof(reader, proof, kind="result", start=start, **asked)
         if described is not False:
-            export_model(home, found, target, includes_code=not no_code)
+            export_model(home, found, target, includes_code=not no_code, includes_mapping=not no_mapping)
         else:
             copy_model(found, target)
         status = reader.task(reference=reference)["status"]

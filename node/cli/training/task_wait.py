@@ -24,6 +24,15 @@ if TYPE_CHECKING:
 
 POLL_S = 0.5
 
+GLOBAL_SCORES_WAIT_S = 15.0
+"""The global model's export needs the site's scores only for warnings. Scoring has a low priority: it takes seconds on
+an idle machine, but minutes on a busy one."""
+
+_UNSCORED = (
+    "? The global model is final, but this site has not scored it yet: before you rely on it, see its scores and "
+    "warnings in `bflnode model list`."
+)
+
 
 def wait_through_restarts(home: "Home", reference: str) -> None:
     """Wait for a task to end, reconnecting if the node restarts; raises `UnreachableError` if it stays down."""
@@ -76,9 +85,11 @@ def wait_for_model(home: "Home", reference: str, which: str = "") -> str:
     """Wait until a task has ended and the site has scored its models; returns the reference for the export.
 
     Without a reference, this is the newest training task that the owner has published or approved. A federated
-    model in `which` does not depend on the local-only baseline, and is scored without it.
+    model in `which` does not depend on the local-only baseline, and is scored without it. The global model depends
+    on no work of the site, so its scores get only `GLOBAL_SCORES_WAIT_S`.
     """
-    from bflnode.node.actions.prediction.local_models import wait_at_home
+    from bflnode.node.actions.prediction.local_models import THIS_NODE, HomeWork, wait_at_home
+    from bflnode.node.api.pending.wait import wait_for_work
     from bflnode.node.api.pending.work import BASELINE, FINAL_SCORES, PERSONALISATION
     from bflnode.node.api.private_findings import private_finding_texts
     from bflnode.node.api.wait_types import Kind
@@ -93,8 +104,13 @@ def wait_for_model(home: "Home", reference: str, which: str = "") -> str:
             if which in (GLOBAL, PERSONALISED):
                 kinds.remove(BASELINE)
                 _request_scores(home, task)
-            for kind in kinds:
-                wait_at_home(home, task, kind, notify, FIRST_LINE_S)
+            if which == GLOBAL:
+                sources, deadline = {THIS_NODE: HomeWork(home)}, time.monotonic() + GLOBAL_SCORES_WAIT_S
+                if wait_for_work(sources, task, [FINAL_SCORES], notify, deadline=deadline, quiet_s=FIRST_LINE_S):
+                    notify(with_home(_UNSCORED))
+            else:
+                for kind in kinds:
+                    wait_at_home(home, task, kind, notify, FIRST_LINE_S)
     with reading(home) as reader:
         if (found := reader.task(reference=task))["status"] == "cancelled":
             label = labels_of(reader)

@@ -15,6 +15,7 @@ from unittest.mock import Mock
 import pytest
 import trio
 
+import bflnode
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId
@@ -22,6 +23,7 @@ from bflnode.consensus.state.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.train.settings import MLP_WARM_UP_STEPS
 from bflnode.node.api.pending import wait
+from bflnode.node.cli.training import task_wait
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
 from bflnode.node.duties import baseline_schedule, failures, local_baseline
@@ -36,12 +38,21 @@ from bflnode.node.support import wait_notices
 from bflnode.node.testnets.processes import poll
 from bflnode.node.workers.handle import JobError, WorkerHandle
 from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.jobs import RefusalReason, TrainJob
+from bflnode.node.workers.jobs import PersonalJob, RefusalReason, SiteScoreJob, TrainJob
 from bflnode.node.workers.start import set_idle_priority
 from tests.node.command_line import read, run
 from tests.node.duties.test_final_scoring import scored
 from tests.node.networks import eventually
-from tests.node.nodes import DEADLINE_S, by_command, opened, running, small_network, until_done, until_scored
+from tests.node.nodes import (
+    DEADLINE_S,
+    by_command,
+    by_program,
+    opened,
+    running,
+    small_network,
+    until_done,
+    until_scored,
+)
 
 
 def trained(node: Node, number: int, base: BlobId | None = None) -> Trained:
@@ -68,6 +79,9 @@ async def test_each_round_has_the_control_and_the_global_accuracy_beside_its_own
             assert entry.control_accuracy > 0.6
 
 
+STARVED_S = 60
+
+
 async def never_finishes(*_):
     await trio.sleep_forever()
 
@@ -82,6 +96,28 @@ async def test_the_export_of_a_federated_model_does_not_wait_for_the_baseline(tm
             assert (done.exit_code, "unfinished" in done.stderr) == (0, False), done.output
         site = json.loads((await by_command(node, "model", "list", "--scores", "--json")).stdout)
     assert ({one["kind"] for one in site["scores"]}, site["baseline_rounds_left"]) == ({"global", "personalised"}, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("work", ["scoring", "personalisation"])
+async def test_the_global_model_does_not_wait_for_the_sites_own_work(tmp_path, monkeypatch, work):
+    monkeypatch.setattr(task_wait, "GLOBAL_SCORES_WAIT_S", 0.2, raising=False)
+    execute, started_s = WorkerHandle._execute, []
+
+    async def starved(worker, job, on_progress):
+        if isinstance(job, SiteScoreJob if work == "scoring" else PersonalJob):
+            started_s.append(trio.current_time())
+            await trio.sleep(STARVED_S)
+        return await execute(worker, job, on_progress)
+
+    monkeypatch.setattr(WorkerHandle, "_execute", starved)
+    async with running(small_network(tmp_path, validators=1, rounds=1, control=True).homes) as [node]:
+        done = await by_command(node, "model", "export", "--wait", "--which", "global", "-o", tmp_path / "global")
+        loaded = await by_program(node, lambda: bflnode.load_model(node.home.root, which="global"))
+        await eventually(lambda: started_s)
+        assert trio.current_time() < started_s[0] + STARVED_S
+    assert (done.exit_code, "has not scored it yet" in done.stderr) == (0, True), done.output
+    assert bflnode.load_model(tmp_path / "global").class_names == loaded.class_names
 
 
 def local_model(home):

@@ -1,6 +1,7 @@
 """The fork server with real forks: what children inherit, how they end, and what is refused."""
 
 import os
+import re
 import select
 import signal
 import socket
@@ -24,6 +25,7 @@ from bflnode.node.workers.start import worker_starter
 from bflnode.storage.system_calls import pidfd_open
 from tests.containers import in_container
 from tests.fork_server import ForkServer, fork_launcher, fork_server, forking
+from tests.node.networks import eventually
 from tests.waiting import DEADLINE_S
 
 ARCHITECTURE = "mlp/1x8x8/10"
@@ -96,6 +98,19 @@ async def test_trainer_forks_when_a_launcher_is_alive(launcher: ForkServer, tmp_
 
     assert f"PPid:\t{launcher.process_id}\n" in status
     assert "Name:\tbflnode-worker\n" in status
+
+
+async def test_a_killed_forked_worker_names_the_log_with_its_signal(launcher: ForkServer, tmp_path: Path) -> None:
+    with forking(), socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(tmp_path / "node.sock"))
+        listener.listen()
+        worker = await worker_starter()(tmp_path / "node.sock", tmp_path / "log")
+        worker.kill()
+        said = await worker.wait()
+
+    log = launcher.client.socket_path.with_name("launcher.log")
+    assert (f"run/{log.name}" in said, "-9" in said, "lack of memory" in said) == (True, True, True)
+    await eventually(lambda: re.search(rf"\b{worker.pid}\b.* -9\b", log.read_text()))
 
 
 async def test_trainer_spawns_when_the_launcher_is_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,7 +22,6 @@ from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.actions.prediction.local_models import text_column
 from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.models import model_files
 from bflnode.node.rpc.methods import RpcMethods
@@ -168,7 +167,7 @@ def test_an_export_reads_the_text_column_of_the_training_data(text_task, tmp_pat
     assert predicted("sms.csv") == expected
     assert predicted("sms.csv", "--model", "model.safetensors") == expected
     assert bflnode.load_model(home.root).text_column == "v2"
-    assert text_column(home, read("model", "get", "-o", "shared.safetensors")) == "v2"
+    assert bflnode.load_model(read("model", "get", "-o", "shared.safetensors")["output"]).text_column == "v2"
     rows = [row for _, row in frame.iterrows()]
     for records in rows, frame.itertuples():
         assert np.concatenate([model.predict_proba(record) for record in records]) == expected

@@ -1,0 +1,97 @@
+"""Every way from a task to a prediction reads a site's rows by its column mapping, which only the owner gets."""
+
+import json
+import stat
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import bflnode
+from bflnode.node.api.client import fetch_model
+from bflnode.node.config.settings import change_settings
+from bflnode.node.dashboard.steward_views import StewardViews
+from bflnode.node.queries.reader import open_reader
+from bflnode.studies import connect
+from tests.node.command_line import read, run
+from tests.node.nodes import by_program, running, until_scored
+from tests.node.testnets.auto.trials import created
+
+pytestmark = pytest.mark.slow
+
+MAPPING = """
+column.weight = "our_pounds"
+factor.weight = 0.5
+value.smoker = {1 = "0", 0 = "1"}
+value.ill = {1 = "0", 0 = "1"}
+leave_out.consent = ["no"]
+"""
+
+
+def patients(seed, rows=600):
+    random = np.random.default_rng(seed)
+    weight, smoker = random.normal(80, 15, rows).round(), random.integers(0, 2, rows)
+    ill = ((weight - 80) / 10 + 4 * smoker + random.logistic(size=rows) > 2).astype(int)
+    return pd.DataFrame({"patient": np.arange(rows) + 1000 * seed, "weight": weight, "smoker": smoker, "ill": ill})
+
+
+def in_own_codes(table):
+    recoded = table.assign(weight=table.weight * 2, smoker=1 - table.smoker, ill=1 - table.ill)
+    return recoded.rename(columns={"weight": "our_pounds"})
+
+
+def check_every_way(home):
+    def command(line):
+        return read(*line.split(), "--home", home.root)
+
+    def probabilities(source, table="own.csv", **options):
+        model = bflnode.load_model(source, **options)
+        return pytest.approx(model(model.read(table)).softmax(1)[:, 1].detach().numpy(), abs=1e-5)
+
+    url, token = json.loads(home.address_file.read_text())["rpc"], home.root / "run" / "rpc.token"
+    predictions = command("model predict own.csv --which global")["predictions"]
+    expected = np.array([one["probabilities"][1] for one in predictions])
+
+    assert expected == probabilities(f"{url}/model", token_file=token)
+    assert expected == probabilities(home.root, which="global")
+    assert "contains this site's column mapping" in run("task", "result", 0, "-o", "result", "--home", home.root).stderr
+    command("model export --which global -o exported")
+    command("model get --which global -o got")
+    read("model", "get", "--rpc", url, "--rpc-token-file", token, "-o", "fetched")
+    connect(home.root).training(0).wait().save("saved.safetensors")
+    for file in ("result", "exported", "got", "fetched", "saved.safetensors"):
+        assert expected == probabilities(file), file
+        assert stat.S_IMODE(Path(file).stat().st_mode) == 0o600, file
+        assert b"consent" not in Path(file).read_bytes()
+    with open_reader(home) as reader:
+        assert expected == probabilities(StewardViews(home, reader).model("0", "")[1])
+    command("model export --which personalised -o personal")
+    assert "our_pounds" in bflnode.load_model("personal").column_mapping.decode()
+
+    command("task result 0 --no-mapping -o plain")
+    public = fetch_model(url)
+    for content in (Path("plain").read_bytes(), public):
+        assert (b"our_pounds" in content, b"column_mapping" in content) == (False, False)
+        assert expected == probabilities(content, "schema.csv")
+
+    accuracy = pytest.approx(((expected > 0.5) == pd.read_csv("schema.csv").ill).mean())
+    assert command("model eval --which global --data own.csv")["accuracy"] == accuracy
+    Path("own.toml").write_text("missing.our_pounds = [-1]")  # it adds to the stored mapping
+    assert command("model eval --which global --data own.csv")["accuracy"] == accuracy
+
+
+async def test_every_way_to_a_prediction_applies_the_mapping_and_only_the_owner_gets_it(short_path, monkeypatch):
+    monkeypatch.chdir(short_path)
+    Path("sites").mkdir()
+    patients(1, 900).to_csv("sites/north.csv", index=False)
+    in_own_codes(patients(2)).assign(consent=["no", *["yes"] * 599]).to_csv("sites/south.csv", index=False)
+    Path("sites/south.toml").write_text(MAPPING)
+    patients(3, 100).to_csv("schema.csv", index=False)
+    in_own_codes(patients(3, 100)).to_csv("own.csv", index=False)
+    data = ("--sites", "sites", "--outcome", "ill", "--unit", "patient")
+    homes = created("net", *data, "--no-control", "--wait-for-all").homes
+    change_settings(homes[1], {"rpc": {"public_queries": True}})
+    async with running(homes) as nodes:
+        await until_scored(nodes)
+        await by_program(nodes[1], lambda: check_every_way(homes[1]))

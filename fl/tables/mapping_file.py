@@ -72,7 +72,7 @@ def for_later_table(earlier: ColumnMapping, table: Table) -> ColumnMapping:
 
 
 def after_stored(own: ColumnMapping, stored: bytes, table: Table) -> ColumnMapping:
-    """The mapping of a table of texts or image labels, completed as `TableOptions.stored` describes."""
+    """The mapping of a table of texts, completed as `TableOptions.stored` describes."""
     earlier = replace(parse_mapping(stored, Path("the stored column mapping")), leave_out={}, unit="")
     return own.after(for_later_table(earlier, table)) if stored else own
 

@@ -244,8 +244,8 @@ class Shard:
         rules_out_intensity: whether a new task must have no range, whatever other datasets suggest; not stored.
         dropped: the number of a table's rows that were left out because they have no usable target.
         filtered: the number of a table's rows that `leave_out` rules have left out; 0 before version 0.14.0.
-        filtered_units: their `LabelledData.units`, if the table has just been read and has a unit; not stored.
-        kept_values: the `tables.checks.kept_values` of the columns of those rules; empty before version 0.14.0.
+        filtered_keys: their `LabelledData.units`, or for images and texts their `digests`, if known; not stored.
+        kept_values: what those rules keep, see `tables.checks.kept_values`; empty before version 0.14.0.
         is_view: whether the data was derived from a registered table. Only a view may lack training samples.
         text_column: the table's column that a text encoder read; empty for other data, and before version 0.9.0.
         _resize_cause: the image whose size made all images take the default size of a new model, if any; not stored.
@@ -262,7 +262,7 @@ class Shard:
     rules_out_intensity: bool = field(default=False, kw_only=True, compare=False)
     dropped: int = field(default=0, kw_only=True)
     filtered: int = field(default=0, kw_only=True, compare=False)
-    filtered_units: NDArray[np.uint64] | None = field(default=None, kw_only=True, compare=False, repr=False)
+    filtered_keys: NDArray[np.uint64] | None = field(default=None, kw_only=True, compare=False, repr=False)
     kept_values: bytes = field(default=b"", kw_only=True, compare=False)
     is_view: bool = field(default=False, kw_only=True)
     text_column: str = field(default="", kw_only=True)

@@ -90,8 +90,8 @@ def place_by_table(
     options: LabelOptions,
     notes: list[str],
     mapping: ColumnMapping = EMPTY_MAPPING,
-) -> tuple[dict[PurePosixPath, Placement], str]:
-    """Return the placement of each image that has a label, and the name of the patient column.
+) -> tuple[dict[PurePosixPath, Placement], str, set[PurePosixPath]]:
+    """Return the placement of each image that has a label, the patient column, and the images that a rule leaves out.
 
     Images without a label and rows without an image are reported in `notes`. `mapping` is the column mapping file.
 
@@ -150,7 +150,7 @@ def place_by_table(
         + "".join(f"; left out {len(found)} {kind} ({examples(found)})" for kind, found in unmatched.items() if found)
     )
     notes += (*table.notes, *read.notes)
-    return placed, "" if patient is None else patient.name
+    return placed, "" if patient is None else patient.name, left_out
 
 
 def _column(table: Table, stated: str, usual: Iterable[str]) -> Column | None:

@@ -10,7 +10,8 @@ from pathlib import Path, PurePosixPath
 import numpy as np
 
 from bflnode.fl.data.class_names import number_of, unknown
-from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.data.samples import DatasetError, content_digest
+from bflnode.fl.tables.checks.kept_values import NO_FILTER, FilterRecord, filter_record
 from bflnode.fl.tables.checks.mapped_cells import anonymous_filters, without_cells
 from bflnode.fl.tables.schemas.labels import LabelRules, read_labels
 from bflnode.fl.tables.schemas.mapping import NO_UNIT, declares_no_unit
@@ -71,6 +72,7 @@ class ImageListing:
         unread: unreadable images outside the layout, with the cause.
         notes: warnings for the owner.
         _mapping: the labels table's column mapping, as in `Shard.answers`.
+        _record: of its `leave_out` rules.
     """
 
     path: Path
@@ -83,6 +85,7 @@ class ImageListing:
     unread: dict[PurePosixPath, str] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     _mapping: bytes = field(default=b"", repr=False)
+    _record: FilterRecord = field(default=NO_FILTER, repr=False)
 
 
 def list_unlabelled(path: Path) -> ImageListing:
@@ -177,7 +180,7 @@ def _from_table(
             table, mapping = read_label_table(options.table, options)
         else:
             table, mapping = read_label_member(listing.path, chosen[0], listing.others, options)
-        placed, unit = place_by_table(table, names, options, notes, mapping)
+        placed, unit, left_out = place_by_table(table, names, options, notes, mapping)
     except DatasetError as error:
         if is_asked or len(folders) < 2 or options._stored_mapping is not None:
             raise
@@ -192,6 +195,10 @@ def _from_table(
     if unit:
         table = replace(table, unit=unit, units=hash_identifiers(table.column(unit)))
     listing._mapping = without_cells(mapping._text, kept_filters=anonymous_filters(table, mapping))
+    record = filter_record(table, mapping)
+    digests = np.array([content_digest(file.content) for file in read_files(listing.path, left_out)], np.uint64)
+    # A row can stand for all images of a patient, and the site may have deleted those that it leaves out.
+    listing._record = replace(record, filtered=max(record.filtered, len(digests)), filtered_keys=digests)
     read = (table.path.name, mapping_name(PurePosixPath(table.path.name)).name)
     listing.others = [name for name in listing.others if name.name not in read]
     return placed if any(one.part for one in placed.values()) else _split_by_folders(listing.path, placed)

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from bflnode.fl.data.manifest import ANY_VERSION, FIRST_VERSION, LATEST_VERSION, Preprocessing
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, content_digest, naming, printable
 from bflnode.fl.support.progress import Progress, silent
+from bflnode.fl.tables.checks.kept_values import NO_FILTER, FilterRecord
 
 from .dicom_patients import with_dicom_patients
 from .file import DecodedImage, UnreadableImage, decode_image
@@ -60,6 +61,7 @@ class ImageFolder:
         rules_out_intensity: whether a range would spoil these images, so that a new task must have none.
         _mapping: the labels table's column mapping, as in `Shard.answers`.
         _resize_cause: as in `Shard`.
+        _record: of the mapping's `leave_out` rules.
     """
 
     train: LabelledData
@@ -70,12 +72,13 @@ class ImageFolder:
     rules_out_intensity: bool = False
     _mapping: bytes = b""
     _resize_cause: str = ""
+    _record: FilterRecord = NO_FILTER
 
     def describe(self, shard: Shard) -> Shard:
         """Add the unit, the mapping, the suggested range and the input version to a shard of these images."""
         stamp = Preprocessing(version=self.version)
         shard = replace(shard, unit=self.unit, suggested_intensity=self.suggested_intensity, preprocessing=stamp)
-        shard = replace(shard, _resize_cause=self._resize_cause)
+        shard = self._record.added_to(replace(shard, _resize_cause=self._resize_cause))
         return replace(shard, rules_out_intensity=self.rules_out_intensity, answers=self._mapping)
 
 
@@ -201,9 +204,8 @@ class ImageReader:
         versions = {Remark.MISREAD: FIRST_VERSION, Remark.CORRECTED: LATEST_VERSION}
         version = next((number for remark, number in versions.items() if remark in self._remarks), ANY_VERSION)
         parts = stacked(train), stacked(test) if test else None
-        return ImageFolder(
-            *parts, listing.unit, suggested, version, rules_out_intensity=is_ruled_out, _mapping=listing._mapping
-        )
+        folder = ImageFolder(*parts, listing.unit, suggested, version, rules_out_intensity=is_ruled_out)
+        return replace(folder, _mapping=listing._mapping, _record=listing._record)
 
     def _collect(self, name: PurePosixPath, job: Future[DecodedImage] | None) -> Iterator[StreamedImage]:
         if job is None:

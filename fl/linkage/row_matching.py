@@ -6,7 +6,8 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, Shard, input_digests
-from bflnode.fl.data.splitting import all_records, held_out, split_mark
+from bflnode.fl.data.splitting import all_records, held_out, light_records, split_mark, unit_count
+from bflnode.fl.tables.checks.kept_values import without_persons
 from bflnode.fl.tables.checks.mapped_cells import orphaned_cells, stored_anonymous_filters, without_cells
 from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.values.table import Column, Kind
@@ -78,6 +79,7 @@ def without_rows(shard: Shard, is_removed: Sequence[bool]) -> Shard:
     """A dataset without these rows of `all_records`; the others keep their order and their side of the split.
 
     Its column mapping loses the cells that only these rows have, its comments, and filters that may name people.
+    Its `kept_values` lose those that may have become rare.
 
     Raises:
         DatasetError: no training row would remain.
@@ -91,6 +93,9 @@ def without_rows(shard: Shard, is_removed: Sequence[bool]) -> Shard:
         test=held_out(shard).take(test) if len(test) else shard.train.take(train[:1]),
         split=split_mark(shard.split, has_test_rows=bool(len(test))),
     )
+    if shard.kept_values:
+        removed = unit_count(light_records(shard)) - unit_count(light_records(kept))
+        kept = replace(kept, kept_values=without_persons(shard.kept_values, removed))
     return replace(
         kept, answers=without_cells(shard.answers, orphaned_cells(shard, kept), stored_anonymous_filters(shard))
     )

@@ -381,16 +381,8 @@ def _load_table(path: Path, options: LoadOptions) -> Shard:
     site = load_table(path, options.table, options.progress)
     with naming(path):
         shard = split_off_tests(site.data, options.seed, options.test_share)
-        return replace(
-            shard,
-            schema=site.schema.to_bytes(),
-            answers=site.answers_text,
-            unit=site.unit,
-            dropped=site.dropped,
-            filtered=site.filtered,
-            filtered_units=site.filtered_units,
-            kept_values=site.kept_values,
-        )
+    shard = replace(shard, schema=site.schema.to_bytes(), answers=site.answers_text, unit=site.unit)
+    return site.record.added_to(replace(shard, dropped=site.dropped))
 
 
 _LOADERS: Mapping[str, Callable[[Path, LoadOptions], Shard]] = {

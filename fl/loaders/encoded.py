@@ -116,7 +116,7 @@ def _text_records(encoder: Encoder, path: Path, options: LoadOptions) -> Records
         )
         shard = split_off_tests(data, options.seed, options.test_share)
     return Records(
-        replace(shard, unit=rows.table.unit, answers=rows.mapping, text_column=rows.column),
+        rows.record.added_to(replace(shard, unit=rows.table.unit, answers=rows.mapping, text_column=rows.column)),
         options.preprocessing,
         lambda wanted: embed_texts(encoder, [texts[digest] for digest in wanted], options.progress),
     )

@@ -16,7 +16,7 @@ from bflnode.fl.support.progress import Progress, silent
 
 from .checks import time_zones
 from .checks.checking import Checked, checked
-from .checks.kept_values import kept_values
+from .checks.kept_values import NO_FILTER, FilterRecord, filter_record
 from .checks.mapped_cells import anonymous_filters, match_cells, without_cells
 from .checks.parsing import parse_table
 from .checks.questions import log_questions
@@ -105,7 +105,7 @@ class SiteTable:
         findings: warnings and questions about the answers, the privacy unit and the way the file was read.
         mapped_cells: `LabelledData.mapped_cells` for the rows of `table`, if it was read with a schema.
         is_unit_found: whether `find_unit` has chosen the table's privacy unit.
-        left_out_units: the units of the rows that are left out, if the table has a unit.
+        record: of the `leave_out` rules.
         anonymous_filters: the columns of the `leave_out` rules whose values identify nobody.
     """
 
@@ -116,7 +116,7 @@ class SiteTable:
     findings: tuple[Finding, ...] = ()
     mapped_cells: NDArray[np.uint32] | None = field(default=None, compare=False, repr=False)
     is_unit_found: bool = False
-    left_out_units: NDArray[np.uint64] | None = field(default=None, compare=False, repr=False)
+    record: FilterRecord = NO_FILTER
     anonymous_filters: tuple[str, ...] = ()
 
     def check(self, schema: Schema) -> Checked:
@@ -136,9 +136,7 @@ class SiteData:
         answers_text: the site's file of answers; empty if there is none.
         unit: the column that identifies the person; empty if each row is its own privacy unit.
         dropped: the number of rows without a usable target.
-        filtered: as in `Shard`.
-        filtered_units: as in `Shard`.
-        kept_values: as in `Shard`.
+        record: of the `leave_out` rules.
     """
 
     data: LabelledData
@@ -146,9 +144,7 @@ class SiteData:
     answers_text: bytes
     unit: str = ""
     dropped: int = 0
-    filtered: int = 0
-    filtered_units: NDArray[np.uint64] | None = field(default=None, compare=False, repr=False)
-    kept_values: bytes = b""
+    record: FilterRecord = NO_FILTER
 
 
 def read_site(path: Path, options: TableOptions = UNKNOWN, progress: Progress = silent) -> SiteTable:
@@ -287,8 +283,7 @@ def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
     cells = None if schema is None else match_cells(whole, mapping)
     if cells is not None:
         cells = cells[~left_out_rows(whole, mapping)]
-    if whole.units is not None and used.rows < whole.rows:
-        site = replace(site, left_out_units=whole.units[left_out_rows(whole, mapping)])
+    site = replace(site, record=filter_record(whole, mapping))
     site = replace(site, anonymous_filters=tuple(anonymous_filters(whole, mapping)))
     return replace(site, table=used, left_out=whole.rows - used.rows, findings=tuple(findings), mapped_cells=cells)
 
@@ -357,18 +352,17 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     if site.mapped_cells is not None:
         data = replace(data, mapped_cells=site.mapped_cells[labels != NOTHING])
     unlabelled = site.table.rows - len(data)
-    filtered = site.left_out, site.left_out_units, kept_values(site.table, site.answers)
     if schema.is_dictionary:
         if site.left_out:
             _log.warning("%s: %d rows; left out: %d by the column mapping file", path, len(data), site.left_out)
         stored = without_cells(site.answers_text, kept_filters=site.anonymous_filters)
-        return SiteData(data, schema, stored, site.table.unit, 0, *filtered)
+        return SiteData(data, schema, stored, site.table.unit, 0, site.record)
     reason = f"without {schema.target}{' (empty, or in no class)' * bool(schema.classes)}"
     is_reported = bool(schema.classes) and unlabelled == sum(unmatched.values())  # by the check of the target
     counts = {reason: 0 if is_reported else unlabelled, "by the column mapping file": site.left_out}
     if left_out := ", ".join(f"{count} {reason}" for reason, count in counts.items() if count):
         _log.warning("%s: %d rows; left out: %s", path, len(data), left_out)
-    return SiteData(data, schema, site.answers_text, site.table.unit, unlabelled, *filtered)
+    return SiteData(data, schema, site.answers_text, site.table.unit, unlabelled, site.record)
 
 
 def _with_accepted_values(

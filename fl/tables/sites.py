@@ -116,7 +116,7 @@ def with_pooled_scales(schema: Schema, tables: Sequence[Table]) -> Schema:
 
 
 def _warn_of_other_codes(table: Table, hinted: Schema, *, shares_file: bool) -> None:
-    """An experiment may skew or corrupt its sites on purpose, so the hints stop none of them."""
+    """The sites of one table share its mapping, which cannot answer for one of them, so the hints stop none."""
     columns = tuple(one for one in hinted.columns if table.has(one.name))
     if not columns or hinted == hinted.without_hints():
         return

@@ -15,12 +15,7 @@ from bflnode.fl.tables.checks.kept_values import new_kept_values
 from bflnode.fl.tables.schemas.findings import rows_text
 from bflnode.fl.tables.schemas.stored_mapping import filtered_columns
 from bflnode.fl.tables.values.table import name_key
-from bflnode.fl.tables.views.export_changes import (
-    ExportChanges,
-    exceeds_corrections,
-    export_changes,
-    no_longer_filtered,
-)
+from bflnode.fl.tables.views.export_changes import ExportChanges, exceeds_corrections, export_changes, newly_filtered
 from bflnode.node.config.home import HomeError
 from bflnode.node.ingest.replacement import Replacement
 from bflnode.node.privacy.datasets.row_filters import load_filters
@@ -66,7 +61,7 @@ class ImportComparison:
         `new` has the `DatasetStore.comparable` dataset, or none for a folder. `budget` is that of its policy.
         """
         export = self._export_changes(new.shard)
-        changes = dict(self._weakened_filters(new.shard, export)) | dict(self._lost_filters(new))
+        changes = dict(self._slipped_filters(new.shard, export)) | dict(self._lost_filters(new))
         if new.shard is not None:
             changes.update(self._lost_withdrawals(new, budget, export))
             changes.update(self._lost_classes(new.shard))
@@ -95,31 +90,42 @@ class ImportComparison:
         return self.replacement.earlier if self.replacement.name == self.name else None
 
     def _lost_filters(self, new: People) -> Iterator[_Change]:
-        """A name keeps its filters. A new dataset also needs those of the others whose columns its file has."""
-        kept = set(map(name_key, filtered_columns(new.shard.answers if new.shard else b"")))
-        filters = load_filters(self.store.home)
-        if self.replacement.earlier is not None:
-            filters[self.replacement.name] = filtered_columns(self.replacement.earlier.answers)
+        """A name keeps its filters. A new dataset also needs those of the others whose columns its file has.
+
+        A rule can also stay and yet miss its rows, if its column has new codes.
+        """
+        earlier, filters = self.replacement.earlier, load_filters(self.store.home)
+        if earlier is not None:
+            filters[self.replacement.name] = filtered_columns(earlier.answers)
+        rules = filtered_columns(new.shard.answers if new.shard else b"")
+        kept, known = set(map(name_key, rules)), set[str]()
         for other, columns in filters.items():
+            known.update(map(name_key, columns))
             for column in columns:
                 has_column = self._replaced is None and new.table is not None and new.table.has(column)
                 if (other == self.name or has_column) and name_key(column) not in kept:
                     text = f"dataset {other} left out rows by {column}, and this import would keep them"
                     yield f"filter:{column}", f"{text} (give it a column mapping with that `leave_out` rule)"
+        before, now = (shard.kept_values if shard else b"" for shard in (earlier, new.shard))
+        for column, values in new_kept_values(before, now, [one for one in rules if name_key(one) in known]):
+            example = f", such as {values[0]!r}," if values else ""
+            text = f"rows with an unexpected value of {column}{example} would be kept"
+            yield f"filter:{column}", f"{text} (add the values that mean no to its `leave_out` rule)"
 
-    def _weakened_filters(self, dataset: Shard | None, export: ExportChanges | None) -> Iterator[_Change]:
-        """A rule can stay and yet miss its rows, if its column has new codes or has slipped."""
-        if self._replaced is None or dataset is None or export is None:
-            return
-        for column, rows, values in new_kept_values(self._replaced.kept_values, dataset.kept_values):
-            text = f"{column} has new values{f', such as {values[0]!r},' if values else ''} in {rows_text(rows)}"
-            yield f"filter:{column}", f"{text} that would be kept (add those that mean no to its `leave_out` rule)"
-        if not export.new:
+    def _slipped_filters(self, dataset: Shard | None, export: ExportChanges | None) -> Iterator[_Change]:
+        """Only the number of the rows that were left out is stored, which shows how many of them pass at least."""
+        if self._replaced is None or dataset is None or export is None or not export.new:
             return
         before = self.store.comparable(self._replaced)
-        if exceeds_corrections(passed := no_longer_filtered(before, dataset), before.filtered):
+        newly = newly_filtered(before, dataset)
+        # Version 0.13.0 stored no number. If a column has slipped, as many rows pass as are newly left out.
+        is_unrecorded = not (before.filtered or before.kept_values) and bool(filtered_columns(before.answers))
+        filtered = newly if is_unrecorded and dataset.kept_values else before.filtered
+        if exceeds_corrections(passed := filtered - (dataset.filtered - newly), filtered):
+            text = f"at least {passed:,} of the {filtered:,} rows that were left out no longer match a rule"
+            if is_unrecorded:
+                text = f"{newly:,} of the {dataset.filtered:,} rows that are left out were kept before"
             for column in filtered_columns(dataset.answers):
-                text = f"at least {passed:,} of the {before.filtered:,} rows that were left out no longer match a rule"
                 yield f"filter:{column}", f"{text} (check the values of {column} against its `leave_out` rule)"
 
     def _lost_withdrawals(self, new: People, budget: str, export: ExportChanges | None) -> Iterator[_Change]:

@@ -292,7 +292,8 @@ def _parts(whole: Shard, path: Path, options: TestnetOptions, key: bytes) -> Ite
         part = with_declared_units(replace(whole, train=whole.train.take(own.train), test=test, split=split))
         # A withdrawal finds a person's mapped cells only at the site that has their rows.
         absent = rare.intersection(orphaned_cells(whole, part))
-        yield replace(part, answers=without_cells(whole.answers, absent, stored_anonymous_filters(whole)))
+        answers = without_cells(whole.answers, absent, stored_anonymous_filters(whole))
+        yield replace(part, answers=answers, kept_values=b"")
 
 
 def _counts(homes: Sequence[Home], held: int, notes: Sequence[str]) -> SampleCounts:

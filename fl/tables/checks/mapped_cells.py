@@ -95,20 +95,31 @@ def _specific(texts: Collection[str]) -> list[str]:
 
 
 def anonymous_filters(table: Table, mapping: ColumnMapping) -> list[str]:
-    """The columns of the `leave_out` rules that can be stored, given a table with all its rows.
+    """The columns of the `leave_out` rules that can be stored, given a table with all its rows."""
 
-    Each value of such a rule is conventional, or `MIN_PERSONS` persons have it. It is no identifier and no name.
-    """
-
-    def is_anonymous(name: str, value: str) -> bool:
-        column = table.column(name)
-        if is_personal(column) or column.name == table.unit:
+    def can_store(name: str, value: str) -> bool:
+        if names_persons(table, name):
             return not value
-        cells, indices = column.cells()
-        has_value = matching_labels(column, cells, [value])[indices]
-        return _is_conventional(value) or len(np.unique(likely_persons(table)[has_value])) >= MIN_PERSONS
+        cells, indices = table.column(name).cells()
+        has_value = matching_labels(table.column(name), cells, [value])[indices]
+        return is_anonymous(value, len(np.unique(likely_persons(table)[has_value])))
 
-    return [name for name, values in mapping.leave_out.items() if all(is_anonymous(name, one) for one in values)]
+    return [name for name, values in mapping.leave_out.items() if all(can_store(name, one) for one in values)]
+
+
+def names_persons(table: Table, name: str) -> bool:
+    """Whether a column has identifiers or names, so that none of its values may be stored."""
+    return is_personal(column := table.column(name)) or column.name == table.unit
+
+
+def is_anonymous(value: str, persons: int) -> bool:
+    """Whether a filtered column's value may be stored: it is conventional, or `MIN_PERSONS` are known to have it."""
+    return persons >= MIN_PERSONS or not _specific([value]) or is_refusal(value)
+
+
+def is_refusal(value: str) -> bool:
+    """Whether a value is a usual word for a lack of consent, such as `declined`."""
+    return _CONSENT_WORD.fullmatch(comparable(value)) is not None
 
 
 def stored_anonymous_filters(shard: Shard) -> list[str]:
@@ -120,15 +131,11 @@ def stored_anonymous_filters(shard: Shard) -> list[str]:
     rules = parse_toml_text(decode(shard.answers)).get("leave_out", {})
     is_checked = shard.filtered > 0 if shard.is_table else not (shard.schema or shard.text_column)
 
-    def is_anonymous(name: str, value: str) -> bool:
-        names_persons = has_identifier_name(name) or name_key(name) == name_key(shard.unit)
-        return not value if names_persons else is_checked or _is_conventional(value)
+    def can_store(name: str, value: str) -> bool:
+        is_identifying = has_identifier_name(name) or name_key(name) == name_key(shard.unit)
+        return not value if is_identifying else is_checked or is_anonymous(value, 0)
 
-    return [name for name, values in rules.items() if all(is_anonymous(name, text_of(one)) for one in values)]
-
-
-def _is_conventional(text: str) -> bool:
-    return not _specific([text]) or _CONSENT_WORD.fullmatch(comparable(text)) is not None
+    return [name for name, values in rules.items() if all(can_store(name, text_of(one)) for one in values)]
 
 
 def _quoted_cells(mapping: bytes) -> list[MappedCell]:

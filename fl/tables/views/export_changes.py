@@ -91,22 +91,22 @@ def exceeds_corrections(affected: int, records: int) -> bool:
     return affected >= MIN_MANY and affected > MANY_SHARE * records
 
 
-def no_longer_filtered(before: Shard, now: Shard) -> int:
-    """The least number of rows that `leave_out` rules had left out, and that now pass them or are not in the file.
+def newly_filtered(before: Shard, now: Shard) -> int:
+    """The number of rows that `leave_out` rules leave out now, and that the earlier export had.
 
-    Only the number of those rows is stored. Of the rows that are left out now, those that a known person has lost were
-    not among them; a filter may concern only some of a person's rows. The datasets' `units` must be hashed alike.
+    A filter may concern only some of a person's rows, so only those count that the person has lost. The datasets'
+    `units` must be hashed alike.
     """
-    still_filtered = now.filtered
-    if now.filtered_units is not None:
-        lost = _rows_by_person(before) - _rows_by_person(now)
-        still_filtered -= (lost & Counter(now.filtered_units.tolist())).total()
-    return before.filtered - still_filtered
+    if now.filtered_keys is None or not len(now.filtered_keys):
+        return 0
+    earlier, later = (Counter(_identities(shard).tolist()) for shard in (before, now))
+    return ((earlier - later) & Counter(now.filtered_keys.tolist())).total()
 
 
-def _rows_by_person(shard: Shard) -> Counter[int]:
-    parts = shard.train, held_out(shard)
-    return Counter(unit for part in parts if part.units is not None for unit in part.units.tolist())
+def _identities(shard: Shard) -> Keys:
+    """Each row's person in a table, and its original image or text otherwise; empty if the dataset lacks them."""
+    columns = (part.units if shard.schema else part.digests for part in (shard.train, held_out(shard)))
+    return np.concatenate([np.zeros(0, np.uint64), *(keys for keys in columns if keys is not None)])
 
 
 def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
@@ -127,7 +127,7 @@ def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
     if not now.schema:
         persons = _record_identities(before, now)
     else:
-        persons = (old_keys, new_keys) if obstacle else (old.units(), new.units())
+        persons = (old_keys, new_keys) if obstacle else (_identities(before), _identities(now))
     if persons is None:
         return None
     old_persons, new_persons = persons
@@ -219,16 +219,12 @@ def _obstacle(before: Shard, now: Shard) -> str:
 
 def _record_identities(before: Shard, now: Shard) -> tuple[Keys, Keys] | None:
     """Hashes of the original images or texts, or else of the inputs; None if equal records would hash differently."""
-    have_digests = before.train.digests is not None and now.train.digests is not None
-    have_like_inputs = (before.input_shape, before.preprocessing) == (now.input_shape, now.preprocessing)
-    if not (have_digests or (have_like_inputs and all(now.input_shape))):
+    if before.train.digests is not None and now.train.digests is not None:
+        return _identities(before), _identities(now)
+    if (before.input_shape, before.preprocessing) != (now.input_shape, now.preprocessing) or not all(now.input_shape):
         return None
-
-    def hashes(shard: Shard) -> Keys:
-        parts = shard.train, held_out(shard)
-        return np.concatenate([part.record_digests() if have_digests else input_digests(part.inputs) for part in parts])
-
-    return hashes(before), hashes(now)
+    earlier, later = ([input_digests(part.inputs) for part in (one.train, held_out(one))] for one in (before, now))
+    return np.concatenate(earlier), np.concatenate(later)
 
 
 def _rounded(values: _Values) -> _Values:
@@ -261,7 +257,7 @@ class _Export:
     """A dataset's columns. `levels` has each column's levels by its name, and none for a numeric column."""
 
     def __init__(self, shard: Shard) -> None:
-        self._parts = parts = (shard.train, held_out(shard))
+        parts = shard.train, held_out(shard)
         self._mapping, self._numbers = EMPTY_MAPPING, dict[str, NumberColumn]()
         with suppress(DatasetError):  # a foreign .npz file may have any text
             self._mapping = parse_mapping(shard.answers, Path("the stored column mapping"))
@@ -277,10 +273,6 @@ class _Export:
         self._places = {column.name: place for place, column in enumerate(schema.columns)}
         self._places |= {schema.target: EXACT_TARGET} | ({schema.time.name: EXACT_TIME} if schema.time else {})
         self._tables = [part.exact for part in parts if part.exact is not None]
-
-    def units(self) -> Keys:
-        """Each row's person."""
-        return np.concatenate([part.units for part in self._parts if part.units is not None])
 
     def missing_codes(self, name: str) -> set[str]:
         """The cells that the column mapping or the schema declares as missing in a column, in comparable form."""

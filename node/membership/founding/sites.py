@@ -356,7 +356,7 @@ def data_of_all(place: Path, column: str, wish: SiteNetworkOptions, progress: Pr
     if place.is_dir():
         if column:
             _log.warning("%s is a folder, so each entry is one site: the site column does not split them", place)
-        agreed, sites = agreed_by(place, sites_in(place), wish, progress)
+        agreed, sites = agreed_by(place, sites_in(place), wish, progress, keeps_hints=True)
         agreed = {**agreed, **drafted_intensity(site.read for site in sites if site.read is not None)}
         network = parse_toml(NetworkFile, tomli_w.dumps(agreed).encode(), place / NETWORK_FILE)
         learnt = learnt_first(provisional_task(network, place))

@@ -13,6 +13,7 @@ from bflnode.fl.data.samples import concatenated, load_shard, save_shard
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.shared_mapping import shared_mapping
 from bflnode.node.config.home import Home
+from tests.fl.encoders.tiny import install_tiny
 from tests.fl.images.test_folder import picture, write_tree
 from tests.node.command_line import complaint, read, run
 
@@ -427,13 +428,70 @@ def test_an_import_stops_if_people_without_consent_would_pass_the_filter(found, 
     write("march.csv", "\n".join([header, *map(",".join, zip(starts, answers, strict=True))]) + "\n")
     command = add("march.csv", "--answers", "december.toml")
     if way.endswith("word"):
-        expected = "values, such as 'declined', in 20 rows" if way == "new word" else "values in 1 row"
-        assert f"consent has new {expected} that would be kept" in complaint(run(*command), 1)
+        assert "an unexpected value of consent, such as 'declined', would be kept" in complaint(run(*command), 1)
         write("december.toml", CONSENT.replace('"no"', '"no", "Declined"'))
     if way in ("recoded", "slipped"):
-        assert "of the 40 rows that were left out no longer match a rule" in complaint(run(*command), 1)
+        expected = "such as 'declined'" if way == "recoded" else "of the 40 rows that were left out no longer match"
+        assert expected in complaint(run(*command), 1)
         command += ("--confirm", "filter:consent", "--confirm", "records")
     read(*command)
+
+
+def consent_export(kind, answers):
+    """The options that import a row for each answer."""
+    header, cells, options = {
+        "table": ("patient,age,smoker,ill", "P{0},{1},1,no", ("--schema", "dictionary.toml", "--unit", "patient")),
+        "images": ("image,label", "{0}.png,{2}", ("--labels", "people.csv", "--outcome", "label")),
+        "texts": ("note,label", "note {0},{2}", ("--text", "note", "--outcome", "label", "--encoder", "tiny/bert")),
+    }[kind]
+    rows = (f"{cells.format(row, 30 + row / 7, 'ab'[row % 2])},{answer}\n" for row, answer in enumerate(answers))
+    write("people.csv", f"{header},consent\n{''.join(rows)}")
+    write("people.toml", CONSENT)
+    if kind == "images":
+        write_tree(Path("scans"), {f"{row}.png": picture(row) for row in range(len(answers))})
+    return add("scans" if kind == "images" else "people.csv", *options, name="people")
+
+
+@pytest.mark.parametrize("earlier", ["stored", "withdrawal", "removed", "version 0.13.0"])
+@pytest.mark.parametrize("kind", ["table", "images", "texts"])
+def test_a_recoded_or_slipped_consent_column_stops_every_kind_of_import(found, monkeypatch, tmp_path, kind, earlier):
+    install_tiny("bert", tmp_path, monkeypatch)
+    path = found("").data_sets / "people.npz"
+    answers = [("signed", "verbal")[row % 3 == 0] if row % 13 else "no" for row in range(250)]
+    read(*consent_export(kind, answers[:200]))
+    if earlier == "withdrawal":
+        read("data", "withdraw", "P1", "--yes")
+    if earlier == "removed":
+        read("data", "remove", "people")
+    if earlier == "version 0.13.0":
+        save_shard(path, replace(load_shard(path), filtered=0, kept_values=b""))
+    wrong = [["unsigned" if one == "no" else "signed" for one in answers], [*answers[:-1], "Declined"]]
+    wrong += [] if earlier == "removed" else [answers[-1:] + answers[:-1]]
+
+    for changed in wrong:
+        assert "--confirm filter:consent" in complaint(run(*consent_export(kind, changed)), 1)
+    read(*consent_export(kind, answers))
+
+
+def test_a_kept_value_is_stored_only_while_five_persons_are_known_to_have_it(found):
+    path = found("").data_sets / "people.npz"
+    command = consent_export("table", ["by Dr Lee"] * 12 + ["by proxy"] * 5 + ["yes"] * 60)
+    write("people.csv", re.sub(r"(?m)^P\d+(,.*Lee)$", r"Q0\1", Path("people.csv").read_text()))
+    read(*command)
+    assert [text in path.read_bytes() for text in (b"dr lee", b"by proxy")] == [False, True]
+
+    read("data", "withdraw", "P12", "--yes")
+
+    assert b"by proxy" not in path.read_bytes()
+    read(*command)
+    assert b"by proxy" not in path.read_bytes()
+
+
+def test_more_rows_of_a_rare_kept_value_need_no_option(found):
+    found("")
+    for rare in (2, 3, 6):
+        read(*consent_export("table", ["yes"] * 60 + ["verbal"] * rare))
+    assert "unexpected value" in complaint(run(*consent_export("table", ["yes"] * 60 + ["verbal"] * 6 + ["?!"])), 1)
 
 
 def test_equal_rows_of_different_persons_are_no_sign_of_new_identifiers(found):

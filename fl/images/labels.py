@@ -69,6 +69,7 @@ class LabelOptions:
         finds_unit: False for images that no task trains on, whose DICOM patient IDs then do not matter.
         image_column: the column with the file names.
         task_classes: as `LoadOptions.task_classes`.
+        stored: as in `TableOptions`.
         _stored_mapping: applies to a labels table that has no column mapping file.
     """
 
@@ -78,6 +79,7 @@ class LabelOptions:
     finds_unit: bool = True
     image_column: str = ""
     task_classes: tuple[str, ...] = ()
+    stored: bytes = field(default=b"", kw_only=True, repr=False)
     _stored_mapping: StoredMapping | None = field(default=None, compare=False, repr=False)
 
 

@@ -13,6 +13,7 @@ from bflnode.fl.data.class_names import number_of, unknown
 from bflnode.fl.data.samples import DatasetError, content_digest
 from bflnode.fl.tables.checks.kept_values import NO_FILTER, FilterRecord, filter_record
 from bflnode.fl.tables.checks.mapped_cells import anonymous_filters, without_cells
+from bflnode.fl.tables.mapping_file import after_stored
 from bflnode.fl.tables.schemas.labels import LabelRules, read_labels
 from bflnode.fl.tables.schemas.mapping import NO_UNIT, declares_no_unit
 from bflnode.fl.tables.schemas.persons import BLANK, hash_identifiers
@@ -180,6 +181,7 @@ def _from_table(
             table, mapping = read_label_table(options.table, options)
         else:
             table, mapping = read_label_member(listing.path, chosen[0], listing.others, options)
+        mapping = after_stored(mapping, options.stored, table)
         placed, unit, left_out = place_by_table(table, names, options, notes, mapping)
     except DatasetError as error:
         if is_asked or len(folders) < 2 or options._stored_mapping is not None:

@@ -178,7 +178,7 @@ class OwnPredictor(Predictor):
             table=replace(table, schema=Schema.from_bytes(schema) if schema else None),
             preprocessing=self.preprocessing,
             text=text,
-            labels=LabelOptions(finds_unit=False, target=target),
+            labels=LabelOptions(finds_unit=False, target=target, stored=stored),
         )
         if not Path(source).exists() and dataset_file(home, source).is_file():
             return read_data(str(dataset_file(home, source)), options).test

@@ -257,7 +257,7 @@ def _read_labelled(
         table=table_of_task(home, bytes.fromhex(found["schema"]), table),
         preprocessing=model.manifest.preprocessing,
         text=text,
-        labels=LabelOptions(finds_unit=False, target=target),
+        labels=LabelOptions(finds_unit=False, target=target, stored=stored),
     )
     with reading_bar() as progress:
         dataset = read_data(source, replace(options, progress=progress))

@@ -175,7 +175,7 @@ async def test_a_labels_table_keeps_its_options_and_its_mapping(owner):
     photographs("flat", "{number}.png", seed=1)
     rows = (f"{number}.png,{CLASSES[number % 2]},x{number},{'no' if number < 3 else 'yes'}" for number in range(20))
     Path("sheet.csv").write_text("\n".join(("shot,animal,code,consent", *rows)))
-    Path("sheet.toml").write_text('leave_out.consent = ["no"]\n')
+    Path("sheet.toml").write_text('leave_out.consent = ["no", "asked by Dr Lee"]\n')
     columns = ("--labels", "sheet.csv", "--outcome", "animal", "--image-column", "shot", "--unit", "code")
     owner.command("data", "add", "sheet", "flat", *columns, "--input-shape", "3x8x8", "--disjoint")
     assert owner.plan().problems == ("the images of datasets shard and sheet could serve: choose one with --data NAME",)

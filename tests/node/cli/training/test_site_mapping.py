@@ -7,11 +7,16 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 import pytest
+from PIL import Image
 
 import bflnode
+from bflnode.fl.data.samples import concatenated
+from bflnode.fl.images.labels import LabelOptions
+from bflnode.fl.loaders.options import LoadOptions
 from bflnode.node.api.client import fetch_model
 from bflnode.node.config.settings import change_settings
 from bflnode.node.dashboard.steward_views import StewardViews
+from bflnode.node.ingest.datasets import read_data
 from bflnode.node.queries.reader import open_reader
 from bflnode.studies import connect
 from tests.node.command_line import read, run
@@ -95,3 +100,19 @@ async def test_every_way_to_a_prediction_applies_the_mapping_and_only_the_owner_
     async with running(homes) as nodes:
         await until_scored(nodes)
         await by_program(nodes[1], lambda: check_every_way(homes[1]))
+
+
+def test_a_later_labels_table_is_read_by_the_stored_mapping(tmp_path):
+    pixels = np.random.default_rng(0).integers(256, size=(20, 8, 8), dtype=np.uint8)
+    for number, image in enumerate(pixels):
+        Image.fromarray(image).save(tmp_path / f"{number}.png")
+    (tmp_path / "labels.csv").write_text("\n".join(("file,label", *(f"{at}.png,{int(at < 5)}" for at in range(20)))))
+    (tmp_path / "labels.toml").write_text('value.label = {0 = "1", 1 = "0"}')
+
+    def counts(stored):
+        shard = read_data(str(tmp_path), LoadOptions(labels=LabelOptions(finds_unit=False, stored=stored)))
+        return shard.answers, concatenated([shard.train, shard.test]).histogram()
+
+    stored, mapped = counts(b"")
+    (tmp_path / "labels.toml").unlink()
+    assert (mapped, counts(stored)[1], counts(b"")[1]) == ((5, 15), (5, 15), (15, 5))

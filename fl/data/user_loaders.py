@@ -6,11 +6,12 @@ bflnode reads the samples itself, with the site's workers, in the batches that t
 
 import copy
 import operator
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from contextlib import ExitStack, contextmanager
 from functools import cached_property
 from importlib import import_module
-from itertools import chain
+from itertools import chain, islice
 from typing import Any, Protocol, cast
 
 import numpy as np
@@ -84,7 +85,7 @@ class UserLoader:
         self._places = None if self._drawn is None else {index: place for place, index in enumerate(self._drawn)}
         self.collate = own_collate(loader)
         size = getattr(loader.batch_sampler, "batch_size", None)
-        self.batch_size: int = size if isinstance(size, int) else max(map(len, _trial_epoch(loader)), default=1)
+        self.batch_size: int = size if isinstance(size, int) else max(map(len, next(_trial_epochs(loader))), default=1)
 
     def epoch(self) -> Batches:
         """The next epoch's indices into `dataset`, which use the generators as iterating over the loader would."""
@@ -110,7 +111,7 @@ class UserLoader:
     def example_batch(self) -> NDArray[np.int64]:
         """The indices into `dataset` of one batch that the sampler makes."""
         with _preserved_generators(self._loader):
-            batches = _trial_epoch(self._loader, is_whole=True)
+            batches = next(_trial_epochs(self._loader, is_whole=True))
         if not batches:
             raise DatasetError(_NO_BATCH)
         return self._dataset_indices(batches[0])
@@ -173,7 +174,7 @@ class UserLoader:
         sampler, count = self._sampler, len(self.dataset)
         if type(sampler) in (*_FIXED_SAMPLERS, RandomSampler) and not getattr(sampler, "replacement", False):
             return len(sampler) == count and not (self._drops_last and count % self.batch_size)
-        drawn = list(chain.from_iterable(_trial_epoch(self._loader)))
+        drawn = list(chain.from_iterable(next(_trial_epochs(self._loader))))
         return len(drawn) == len(set(drawn)) == count
 
 
@@ -266,18 +267,40 @@ def _drawn_samples(loader: DataLoader[Any]) -> list[int] | None:
     elif type(sampler) in _FIXED_SAMPLERS:
         drawn = dict.fromkeys(_indices(getattr(sampler, "indices", sampler), count))
     else:
-        first, second = (sorted(set(chain.from_iterable(_trial_epoch(loader, is_whole=True)))) for _ in range(2))
+        epochs = islice(_trial_epochs(loader, is_whole=True), 2)
+        first, second = (sorted(set(chain.from_iterable(epoch))) for epoch in epochs)
         drawn = first if first == second else range(count)
     indices = _indices(drawn, count)
     return None if indices == list(range(count)) else indices
 
 
-def _trial_epoch(loader: DataLoader[Any], *, is_whole: bool = False) -> list[list[int]]:
-    """An epoch of a copy of the sampler, which leaves its counters alone. `is_whole` includes a dropped batch."""
-    batches: Any = copy.copy(loader.batch_sampler)
+def _trial_epochs(loader: DataLoader[Any], *, is_whole: bool = False) -> Iterator[list[list[int]]]:
+    """The epochs of a copy of the sampler, which leaves its state alone. `is_whole` includes a dropped batch."""
+    batches = _copied_sampler(loader.batch_sampler)
     if type(batches) is BatchSampler:
-        batches.sampler, batches.drop_last = copy.copy(batches.sampler), batches.drop_last and not is_whole
-    return _checked(batches, loader)
+        batches.sampler, batches.drop_last = _copied_sampler(batches.sampler), batches.drop_last and not is_whole
+    while True:
+        yield _checked(batches, loader)
+
+
+def _copied_sampler(sampler: Any) -> Any:
+    """A copy with its own counters and lists of indices. A deep copy would include the samples."""
+    copied = copy.copy(sampler)
+    if hasattr(copied, "__dict__"):
+        vars(copied).update(_copied_state(vars(sampler)))
+    return copied
+
+
+def _copied_state(value: Any) -> Any:
+    if type(value) is list:
+        return list(map(_copied_state, value))
+    if type(value) in (dict, defaultdict, OrderedDict):
+        copied = value.copy()
+        copied.update((key, _copied_state(one)) for key, one in value.items())
+        return copied
+    if isinstance(value, torch.Tensor | np.ndarray) and value.ndim == 1:
+        return value.clone() if isinstance(value, torch.Tensor) else value.copy()
+    return copy.copy(value) if isinstance(value, set | deque | Counter) else value
 
 
 @contextmanager
@@ -294,10 +317,10 @@ def _preserved_generators(loader: DataLoader[Any]) -> Iterator[None]:
 def _mean_draws(loader: DataLoader[Any], count: int) -> NDArray[np.float64]:
     """The draws of each index in trial epochs. No class becomes impossible."""
     drawn: list[int] = []
-    epochs = 0
+    epochs, trials = 0, _trial_epochs(loader, is_whole=True)
     with _preserved_generators(loader):
         while epochs < MAX_TRIAL_EPOCHS and len(drawn) < TRIAL_DRAWS:
-            drawn += chain.from_iterable(_trial_epoch(loader, is_whole=True))
+            drawn += chain.from_iterable(next(trials))
             epochs += 1
     return np.asarray(np.maximum(np.bincount(drawn, minlength=count), 1 / count) / epochs, np.float64)
 

@@ -228,3 +228,26 @@ def test_a_notebook_s_loader_stores_each_sample_once_and_draws_them_by_weight(ta
     assert list(map(len, batches[-6 * EPOCHS :])) == [50] * 6 * EPOCHS
     assert 0 not in drawn
     assert sum(drawn[row] for row in range(36, 40)) / drawn.total() == pytest.approx(0.5, abs=0.1)
+
+
+class Countdown:
+    """Uses up its lists of indices, and makes new ones only at the end of an epoch."""
+
+    def __init__(self):
+        self.left = self.by_class()
+
+    def by_class(self):
+        return {label: (label == Y).nonzero().flatten().tolist() for label in (0, 1)}
+
+    def __iter__(self):
+        while any(self.left.values()):
+            yield from (indices.pop() for indices in self.left.values() if indices)
+        self.left = self.by_class()
+
+
+def test_trial_epochs_leave_a_samplers_lists_as_they_are():
+    loader = UserLoader(DataLoader(DATA, 8, sampler=Countdown()))
+    assert loader.expected_draws().tolist() == [1] * len(DATA)
+    assert len(loader.example_batch) == 8
+    for _ in range(2):
+        assert [index for batch in loader.epoch() for index in batch] == list(Countdown())

@@ -1,8 +1,8 @@
 """Supervises a worker process from the node: starts it with the first job, queues jobs, kills and restarts it.
 
-The process is disposable, because jobs write their files atomically. Cancelling a job kills it, a crash fails one job,
-and the next job gets a new process. After a GPU error it is replaced too, and the job is retried (see `gpus`). The
-caller supplies the function that starts a process; see `start.worker_starter`.
+The process is disposable, because jobs write their files atomically. It is killed if a cancelled job does not stop in
+time, a crash fails one job, and the next job gets a new process. After a GPU error it is replaced too, and the job is
+retried (see `gpus`). The caller supplies the function that starts a process; see `start.worker_starter`.
 """
 
 import logging
@@ -26,6 +26,7 @@ from .causes import Cause
 from .gpus import GPU_ATTEMPTS, GPU_IDLE_S, Gpu, Gpus
 from .jobs import (
     WORKER_MESSAGES,
+    CancelJob,
     Hello,
     Job,
     JobDone,
@@ -169,7 +170,7 @@ class JobRunner(ABC):
     """Runs jobs outside the node's process: one trainer, or a pool of them."""
 
     async def run(self, job: JobWith[Answer], on_progress: OnProgress | None = None) -> Answer:
-        """Run a job when its turn comes. Cancelling it kills the process and leaves no half-written file behind.
+        """Run a job when its turn comes. Cancelling waits for its end, and leaves no half-written file behind.
 
         Raises:
             JobError: the job's input is at fault, or too large.
@@ -193,7 +194,13 @@ class JobRunner(ABC):
 
 
 class WorkerHandle(JobRunner):
-    """Runs jobs in one worker process, one at a time, first in, first out."""
+    """Runs jobs in one worker process, one at a time, first in, first out.
+
+    `cancel_grace_s` is the time in which a cancelled job may stop by itself, which saves the process.
+
+    Attributes:
+        is_cancelling: that time is running.
+    """
 
     def __init__(
         self,
@@ -202,7 +209,11 @@ class WorkerHandle(JobRunner):
         log_path: Path,
         start: StartWorker,
         gpus: Gpus | None = None,
+        *,
+        cancel_grace_s: float = 0.0,
     ) -> None:
+        self.is_cancelling = False
+        self._cancel_grace_s = cancel_grace_s
         self._gpus = gpus or Gpus()
         self._gpus.idle_checks.append(self._free_idle_gpu)
         self._gpu: Gpu | None = None
@@ -296,22 +307,49 @@ class WorkerHandle(JobRunner):
         is_usable = False
         try:
             worker = await self._ready_worker(gpu)
-            answer = await self._converse(worker, job, on_progress)
-            if (recipe := _recipe_of(job)) is not None:
-                worker.recipes[recipe.installation.log] = recipe.task
-                worker.last_training = job if isinstance(job, TrainJob) else worker.last_training
-            use = answer.device if isinstance(answer, JobDone) else None
-            if use is not None:
-                self._gpus.note_use(gpu, use, is_warm_up=isinstance(job, WarmUpJob))
-            # A job that failed, or a recipe without torch, may have used the GPU without reporting it.
-            is_unknown = use is None or use.is_unknown
-            if may_use_gpu(job) and (bool(gpu.selector) if is_unknown else use is not None and use.device == "cuda"):
-                worker.gpu_used_s = trio.current_time()
-            is_usable = not (answer.gpu_fault if isinstance(answer, JobRefused) else use and use.has_gpu_failed)
+            run = RunJob(self._next_number, job, gpu.selector)
+            self._next_number += 1
+            with suppress(trio.BrokenResourceError):  # `_converse` then tells how the process has ended
+                await worker.send(run)
+            try:
+                answer = await self._converse(worker, run, on_progress)
+            except trio.Cancelled:
+                last_answer = await self._cancel(worker, run)
+                is_usable = last_answer is not None and self._note_answer(worker, job, gpu, last_answer)
+                raise
+            is_usable = self._note_answer(worker, job, gpu, answer)
             return answer
         finally:
             if not is_usable:
                 await self.stop()
+
+    async def _cancel(self, worker: _LiveWorker, run: RunJob) -> JobDone | JobRefused | None:
+        """Ask the worker to end a job, and return the job's answer; None if that does not come in time."""
+        self.is_cancelling = True
+        try:
+            with (
+                trio.move_on_after(self._cancel_grace_s, shield=True),
+                suppress(WorkerError, trio.BrokenResourceError, trio.ClosedResourceError),
+            ):
+                await worker.send(CancelJob(run.number))
+                return await self._converse(worker, run, None)
+        finally:
+            self.is_cancelling = False
+        return None
+
+    def _note_answer(self, worker: _LiveWorker, job: Job, gpu: Gpu, answer: JobDone | JobRefused) -> bool:
+        """Record the recipe and the GPU that a job has used, and return whether its process can be used again."""
+        if (recipe := _recipe_of(job)) is not None:
+            worker.recipes[recipe.installation.log] = recipe.task
+            worker.last_training = job if isinstance(job, TrainJob) else worker.last_training
+        use = answer.device if isinstance(answer, JobDone) else None
+        if use is not None:
+            self._gpus.note_use(gpu, use, is_warm_up=isinstance(job, WarmUpJob))
+        # A job that failed, or a recipe without torch, may have used the GPU without reporting it.
+        is_unknown = use is None or use.is_unknown
+        if may_use_gpu(job) and (bool(gpu.selector) if is_unknown else use is not None and use.device == "cuda"):
+            worker.gpu_used_s = trio.current_time()
+        return not (answer.gpu_fault if isinstance(answer, JobRefused) else use and use.has_gpu_failed)
 
     async def _free_idle_gpu(self) -> None:
         """Stop the process if it has not used its GPU for `GPU_IDLE_S`. Its successor has no CUDA context."""
@@ -409,11 +447,9 @@ class WorkerHandle(JobRunner):
                 return stream, reader
             await trio.aclose_forcefully(stream)
 
-    async def _converse(self, worker: _LiveWorker, job: Job, on_progress: OnProgress | None) -> JobDone | JobRefused:
-        number, self._next_number = self._next_number, self._next_number + 1
-        run = RunJob(number, job, self._gpu.selector if self._gpu else None)
+    async def _converse(self, worker: _LiveWorker, run: RunJob, on_progress: OnProgress | None) -> JobDone | JobRefused:
+        number, job = run.number, run.job
         try:
-            await worker.send(run)
             while (message := await _receive(worker.stream, worker.reader)) is not None:
                 if isinstance(message, (JobDone, JobRefused)) and message.number == number:
                     return message
@@ -442,7 +478,11 @@ def _recipe_of(job: Job) -> RecipeRun | None:
 
 
 def make_worker(
-    run_directory: Path, start: StartWorker, stack: AsyncExitStack, gpus: Gpus | None = None
+    run_directory: Path,
+    start: StartWorker,
+    stack: AsyncExitStack,
+    gpus: Gpus | None = None,
+    cancel_grace_s: float = 0.0,
 ) -> WorkerHandle:
     """A worker whose socket and log are in `run_directory`; its process ends when the stack closes.
 
@@ -454,7 +494,8 @@ def make_worker(
     listening = stack.enter_context(trio.socket.from_stdlib_socket(bound))
     bound.bind(os.fspath(socket_path))
     bound.listen(4)
-    worker = WorkerHandle(trio.SocketListener(listening), socket_path, run_directory / "trainer.log", start, gpus)
+    listener, log_path = trio.SocketListener(listening), run_directory / "trainer.log"
+    worker = WorkerHandle(listener, socket_path, log_path, start, gpus, cancel_grace_s=cancel_grace_s)
     stack.push_async_callback(worker.stop)
     return worker
 

@@ -803,6 +803,9 @@ class RefusalReason(StrEnum):
     OUT_OF_MEMORY = "out-of-memory"
     """The job is too large for this machine."""
 
+    CANCELLED = "cancelled"
+    """The node no longer waits for it."""
+
     DEFECT = "defect"
     """Our fault; the traceback is in the worker's log."""
 
@@ -824,6 +827,13 @@ class RunJob:
     number: int
     job: Job
     visible_gpu: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class CancelJob:
+    """End this job when it next reports its progress. The response is the job's own, usually `JobRefused`."""
+
+    number: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -865,6 +875,6 @@ class JobRefused:
     cause: str = "other"
 
 
-WorkerMessage = Hello | RunJob | Progress | JobDone | JobRefused | StopRecipe
+WorkerMessage = Hello | RunJob | Progress | JobDone | JobRefused | StopRecipe | CancelJob
 
 WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(*get_args(WorkerMessage))

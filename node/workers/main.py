@@ -31,6 +31,7 @@ from .device_jobs import device_used, free_cached_gpu_memory, gpu_failure
 from .handlers import run_job
 from .jobs import (
     WORKER_MESSAGES,
+    CancelJob,
     Hello,
     JobDone,
     JobRefused,
@@ -51,6 +52,10 @@ PROGRESS_INTERVAL_S = 0.2
 _log = logging.getLogger(__name__)
 
 
+class _JobCancelled(BaseException):
+    """Unwinds a cancelled job, past the handlers of its own errors."""
+
+
 class _Worker:
     """One connection to the node, and the job at hand."""
 
@@ -58,6 +63,7 @@ class _Worker:
         self._connection = connection
         self._threads = threads
         self._jobs: queue.SimpleQueue[RunJob] = queue.SimpleQueue()
+        self._cancelled_number: int | None = None
 
     def serve(self) -> None:
         """Run jobs until the node closes the socket, which ends the process."""
@@ -76,12 +82,14 @@ class _Worker:
                 for message in reader.feed(data):
                     if isinstance(message, StopRecipe):
                         stop_processes(message.log)
-                        continue
-                    if not isinstance(message, RunJob):
+                    elif isinstance(message, CancelJob):
+                        self._cancelled_number = message.number
+                    elif isinstance(message, RunJob):
+                        self._jobs.put(message)
+                    else:
                         raise ProcessMessageError(
                             f"the node sent {type(message).__name__}, which a worker doesn't expect"
                         )
-                    self._jobs.put(message)
         except ConnectionError:
             _log.info("lost the node: ending")
         except ProcessMessageError:
@@ -96,6 +104,8 @@ class _Worker:
 
         def report(fraction: float, note: str) -> None:
             nonlocal last_sent
+            if self._cancelled_number == run.number and threading.current_thread() is threading.main_thread():
+                raise _JobCancelled
             if time.monotonic() - last_sent >= PROGRESS_INTERVAL_S:
                 last_sent = time.monotonic()
                 self._send(Progress(run.number, fraction, note))
@@ -105,6 +115,9 @@ class _Worker:
             answer: WorkerMessage = JobDone(run.number, result, device_used(run.job))
             if may_use_gpu(run.job):
                 free_cached_gpu_memory()
+        except _JobCancelled:
+            _log.info("job %d is cancelled", run.number)
+            answer = JobRefused(run.number, RefusalReason.CANCELLED, "the node has cancelled it")
         except Exception as error:  # noqa: BLE001  # the process' edge: a defect in one job must not end the worker
             answer = JobRefused(run.number, *_refusal(run, error), gpu_failure(run.job, error), cause_in_worker(error))
         _log.info("job %d: %.2f s", run.number, time.monotonic() - started)

@@ -35,13 +35,16 @@ SHORT_JOB_S = 1.0
 """A job that began less than this long ago is waited for: starting another process takes at least as long."""
 
 WARM_UP_S = 60.0
-"""The same for the import of torch, which another process would have to repeat."""
+"""The same for the import of torch, which another process would have to repeat, and for a cancelled job's end."""
 
 IDLE_S = 300.0
 """An additional process is stopped after this long without a job, which frees its memory."""
 
 IMPORT_S = 3.0
 """About the time in which a new recipe process imports torch."""
+
+CANCEL_GRACE_S = IMPORT_S
+"""A cancelled job gets as long to stop as it would take to replace its worker."""
 
 RELOAD_S = 10.0
 """About the time in which a new recipe process imports its libraries and loads a pretrained model."""
@@ -120,7 +123,7 @@ class WorkerPool(JobRunner):
         self._directory = run_directory
         self.start = start
         self._stack = stack
-        self._members = [_Member(make_worker(run_directory, start, stack, self.gpus))]
+        self._members = [_Member(make_worker(run_directory, start, stack, self.gpus, CANCEL_GRACE_S))]
         self._lanes = {lane: trio.Semaphore(parallel_jobs) for lane in Lane}
         self._released = trio.Event()
         self._jobs = 0
@@ -163,7 +166,7 @@ class WorkerPool(JobRunner):
 
     def _preferred_member(self, job: Job) -> _Member | None:
         """The worker that needs no new recipe process for a job on the site's data."""
-        if _LANES.get(type(job)) is not Lane.TRAINING or getattr(job, "recipe", None) is None:
+        if _LANES.get(type(job)) is not Lane.TRAINING or not _has_recipe(job):
             return None
         task = _task_of(job)
         trained = (one for one in self._members if (last := one.worker.last_training) and _task_of(last) == task)
@@ -185,10 +188,15 @@ class WorkerPool(JobRunner):
                 holder, wait_s = (weights.holder, RELOAD_S) if weights else (self._preferred_member(job), IMPORT_S)
                 member = await self._idle_holder(holder, wait_s) or await self._idle_member()
                 member.job, member.since_s = job, trio.current_time()
+                if isinstance(job, TrainJob) and not _has_recipe(job):
+                    self.needs_warm_up = False  # it imports torch itself
                 try:
                     if weights is None:
                         return await member.worker.run(job, on_progress)
                     return await self._run_as_holder(member, weights, job, on_progress)
+                except trio.Cancelled:
+                    self.needs_warm_up |= not member.has_process
+                    raise
                 finally:
                     member.job, member.since_s = None, trio.current_time()
                     self._released.set()
@@ -225,23 +233,27 @@ class WorkerPool(JobRunner):
             if running := next((member for member in idle if member.has_process), None):
                 return running
             busy = [member for member in self._members if member.job is not None]
-            is_warming_up = any(isinstance(member.job, WarmUpJob) for member in busy)
+            is_ready_soon = any(isinstance(one.job, WarmUpJob) or one.worker.is_cancelling for one in busy)
             began_s = min(asked_s, max((member.since_s for member in busy), default=-math.inf))
-            until_s = began_s + (WARM_UP_S if is_warming_up else SHORT_JOB_S)
+            until_s = began_s + (WARM_UP_S if is_ready_soon else SHORT_JOB_S)
             if trio.current_time() >= until_s:
                 return idle[0] if idle else self._add_member()
             with trio.move_on_at(until_s):
                 await self._released.wait()
-                if is_warming_up:
+                if is_ready_soon:
                     asked_s = trio.current_time()
 
     def _add_member(self) -> _Member:
         directory = self._directory / f"worker-{len(self._members)}"
         try:
-            self._members.append(_Member(make_worker(directory, self.start, self._stack, self.gpus)))
+            self._members.append(_Member(make_worker(directory, self.start, self._stack, self.gpus, CANCEL_GRACE_S)))
         except OSError as error:
             raise WorkerError(f"cannot start another worker process in {directory}: {error}") from error
         return self._members[-1]
+
+
+def _has_recipe(job: Job) -> bool:
+    return getattr(job, "recipe", None) is not None
 
 
 def _task_of(job: Job) -> bytes:

@@ -142,11 +142,11 @@ def hold_jobs(monkeypatch, held, kind, node):
     """Keep one node's jobs of a kind at step 12 of 80 until `held` is set."""
     converse = handle.WorkerHandle._converse
 
-    async def slow(self, worker, job, on_progress):
-        if isinstance(job, kind) and self._log_path.is_relative_to(node.home.root):
+    async def slow(self, worker, run, on_progress):
+        if isinstance(run.job, kind) and self._log_path.is_relative_to(node.home.root):
             self._fraction, self._note = 0.15, "step 12 of 80"
             await held.wait()
-        return await converse(self, worker, job, on_progress)
+        return await converse(self, worker, run, on_progress)
 
     monkeypatch.setattr(handle.WorkerHandle, "_converse", slow)
 

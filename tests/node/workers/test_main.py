@@ -44,6 +44,7 @@ from bflnode.node.workers.jobs import (
     WarmUpJob,
     WarmUpResult,
 )
+from bflnode.node.workers.pool import SHORT_JOB_S, WorkerPool
 from bflnode.node.workers.start import SpawnedWorker, worker_starter
 from bflnode.storage.system_calls import pidfd_open
 from tests.fork_server import forking
@@ -107,7 +108,7 @@ async def wait_for_end(process_id: int) -> None:
 class TrainingInProgress:
     """A training that never ends by itself, run in the background; `pid` is known once it reported progress."""
 
-    def __init__(self, trainer: WorkerHandle, job: TrainJob) -> None:
+    def __init__(self, trainer: WorkerHandle | WorkerPool, job: TrainJob) -> None:
         self.trainer, self.job = trainer, job
         self.progressed = trio.Event()
         self.scope = trio.CancelScope()
@@ -350,6 +351,30 @@ async def test_cancelled_job_ends_the_process_and_the_next_gets_another(
     assert not is_alive(process_id)
     assert not (tmp_path / "trained").exists()
     assert (await trainer.run(train_job(files, tmp_path / "trained"))).samples == 1438
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+async def test_a_cancelled_job_costs_a_pool_its_process_only_if_it_does_not_stop(
+    files: Path, tmp_path: Path, is_frozen: bool
+) -> None:
+    async with AsyncExitStack() as stack, trio.open_nursery() as nursery:
+        pool = WorkerPool(tmp_path / "run", worker_starter(), stack, parallel_jobs=2)
+        training = TrainingInProgress(pool, train_job(files, tmp_path / "cancelled", MANY_EPOCHS))
+        nursery.start_soon(training.run)
+        process_id = await training.process_id()
+        await trio.sleep(SHORT_JOB_S)
+        if is_frozen:
+            os.kill(process_id, signal.SIGSTOP)
+        training.scope.cancel()
+        await trio.testing.wait_all_tasks_blocked()
+        if is_frozen:
+            await wait_for_end(process_id)
+        else:
+            assert (await pool.run(train_job(files, tmp_path / "next"))).samples == 1438
+            assert (pool.status().process_id, len(pool._members)) == (process_id, 1)
+
+    assert pool.needs_warm_up == is_frozen
+    assert not (tmp_path / "cancelled").exists()
 
 
 async def test_worker_that_ended_while_idle_is_replaced_unnoticed(trainer: WorkerHandle) -> None:

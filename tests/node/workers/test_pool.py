@@ -13,6 +13,7 @@ from bflnode.node.workers.jobs import CoalitionsJob, SumJob, TrainJob, WarmUpJob
 
 class SleepingTrainer:
     process_id = last_training = None
+    is_cancelling = False
 
     def status(self):
         return WorkerStatus(None, 0.0, "", 0, self.process_id)

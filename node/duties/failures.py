@@ -85,7 +85,7 @@ class FailureLog:
         """The failures, oldest first."""
         return tuple(self._failures.values())
 
-    def record(self, duty: Duty, error: BaseException | None, *, is_abandoned: bool = False) -> None:
+    def record(self, duty: Duty, error: BaseException | None, *, is_abandoned: bool = False, remedy: str = "") -> None:
         """Count a failure. Without an error, the duty missed its deadline."""
         key = name, task = _key(duty)
         self._failures[key] = Failure(
@@ -95,7 +95,7 @@ class FailureLog:
             count=self._failures[key].count + 1 if key in self._failures else 1,
             error_type="" if error is None else type(error).__name__,
             error="" if error is None else error_line(error),
-            remedy=_remedy(error),
+            remedy=remedy or _remedy(error),
             is_abandoned=is_abandoned,
         )
 

@@ -35,7 +35,6 @@ from bflnode.node.chain.participation import awaited_sites, expulsion_text, has_
 from bflnode.node.chain.task_history import is_replaced, recent_tasks
 from bflnode.node.config.account_labels import named_account
 from bflnode.node.duties.failures import PERSISTENT_FAILURES, Failure, is_enrolled, is_learning
-from bflnode.node.duties.runner import late_training_remedy
 from bflnode.node.findings.label_warnings import LabelWarning, remedy_text
 from bflnode.node.findings.screening import spoilt_cause
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -87,8 +86,8 @@ def failure_finding(state: StateReader, failure: Failure, *, is_owner: bool) -> 
     if not failure.error_type:
         text = f"{subject} did not finish in time, {times}"
         remedy = "check this machine's load and bandwidth, or ask the requester for longer deadlines in [times]"
-        if task is not None and failure.duty == Train.__name__:
-            cause, remedy = Cause.TRAINING_LATE, late_training_remedy(task.specification, task.terms)
+        if failure.duty == Train.__name__:
+            cause, remedy = Cause.TRAINING_LATE, failure.remedy
     elif is_owner:
         text += f" ({failure.error_type}: {failure.error})"
         remedy = failure.remedy or "correct the cause in the error; the node's log has the details"

@@ -1,6 +1,8 @@
 """The forward pass of the label check, for nodes, own models and experiments. Importing this imports torch."""
 
+import sys
 from collections.abc import Collection
+from math import isfinite
 from typing import Any
 
 import numpy as np
@@ -11,13 +13,14 @@ from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.inference import finite, forward_in_batches, repeatable_torch
 from bflnode.fl.models.networks import Classifier, load_classifier
+from bflnode.fl.models.own_network import OwnClassifier
 from bflnode.fl.scoring.label_check import MAX_SAMPLES, LabelCheck, checked_samples
 from bflnode.fl.scoring.label_significance import judge_labels
 from bflnode.fl.tensors.weights import Tensors
 
 from .fitting import TrainingConfig
 from .local import choose_device
-from .own_site import OwnSite, Response
+from .own_site import OwnSite, Response, own_loss_pass
 
 
 def check_labels(
@@ -39,10 +42,18 @@ def check_labels(
 
 
 def training_loss(network: Architecture, tensors: Tensors, data: LabelledData, config: TrainingConfig) -> float:
-    """A model's cross-entropy on at most `MAX_SAMPLES` of a site's training samples, given the site's class rates."""
+    """A model's loss on up to about `MAX_SAMPLES` of a site's training samples, to compare it with other models.
+
+    That is the cross-entropy given the site's class rates, or the user's own loss. An own loss that is not finite
+    becomes the largest float.
+    """
+    module = load_classifier(network, tensors).to(choose_device(config.device))
+    if isinstance(module, OwnClassifier) and module.own_objective is not None:
+        with repeatable_torch(config.threads):
+            loss = own_loss_pass(module, data, None, max_samples=MAX_SAMPLES).loss
+        return loss if isfinite(loss) else sys.float_info.max
     count = min(len(data), MAX_SAMPLES)
     chosen = np.arange(count) * len(data) // count
-    module = load_classifier(network, tensors).to(choose_device(config.device))
     with repeatable_torch(config.threads):
         logits = finite(forward_in_batches(module, module, data.inputs, chosen)).astype(np.float64)
     logits += np.log(np.bincount(data.labels, minlength=logits.shape[1]) + 0.5)

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, replace
 from functools import partial
-from math import nan
+from math import inf, nan
 from pathlib import Path
 from typing import Any, Protocol, cast
 
@@ -239,10 +239,15 @@ def mean_loss(module: OwnClassifier, data: LabelledData) -> float:
     return own_loss_pass(module, data, None).loss
 
 
-def own_loss_pass(module: OwnClassifier, data: LabelledData, scores: ClassScores | None) -> OwnLossPass:
-    """Run the user's own loss on all samples in evaluation mode, and collect any class scores on the way."""
+def own_loss_pass(
+    module: OwnClassifier, data: LabelledData, scores: ClassScores | None, *, max_samples: float = inf
+) -> OwnLossPass:
+    """Run the user's own loss in evaluation mode, and collect any class scores on the way.
+
+    Larger data than `max_samples` is read in a fixed random order, up to the batch that reaches this number.
+    """
     assert module.own_objective is not None, "a classifier has an evaluation instead"
-    device, total = next(module.eval().parameters()).device, 0.0
+    device, total, count = next(module.eval().parameters()).device, 0.0, 0
     outputs: list[Any] = []
     logits, labels = [], []
     with torch.no_grad(), ExitStack() as hooks:
@@ -251,7 +256,8 @@ def own_loss_pass(module: OwnClassifier, data: LabelledData, scores: ClassScores
             hooks.enter_context(layer.register_forward_hook(lambda _, __, output: outputs.append(output)))
         loader = composing_loader(data)  # its loss compares a batch's samples, which sorted data would make alike
         limit = loader.batch_size if loader else inference_batch(module, data.inputs)
-        for size, batch in evaluation_batches(data, limit, device, is_mixed=loader is not None):
+        is_mixed = loader is not None or len(data) > max_samples
+        for size, batch in evaluation_batches(data, limit, device, is_mixed=is_mixed):
             with mixed_precision(device):
                 total += module.own_objective(module, *batch).item() * size
             if scores and (found := class_labels(module.targets_of(*batch), scores.classes)) is not None:
@@ -260,9 +266,12 @@ def own_loss_pass(module: OwnClassifier, data: LabelledData, scores: ClassScores
                 logits.append(as_logits(rows, are_probabilities=scores.are_probabilities).numpy(force=True))
                 labels.append(found.numpy(force=True))
             outputs.clear()
+            count += size
+            if count >= max_samples:
+                break
     is_scored = labels and sum(map(len, labels)) == len(data)
     scored = (np.concatenate(logits), np.concatenate(labels)) if is_scored else None
-    return OwnLossPass(total / len(data) if len(data) else nan, scored)
+    return OwnLossPass(total / count if count else nan, scored)
 
 
 def _bounded_start(site: OwnSite, received: Tensors) -> Tensors:

@@ -31,7 +31,9 @@ class BaseChoice(DutyHandler):
 
     async def chosen(self, duty: Train) -> Train:
         """The duty with the base model that suits the site best; raises `CannotFulfilError` if the gate refuses."""
-        if not duty.other_bases or duty.specification.classes < 2 or not profile_of(duty).chooses_group:
+        profile = profile_of(duty)
+        has_loss = duty.specification.classes > 1 or profile.trains_module  # an own loop reports none before training
+        if not (duty.other_bases and has_loss and profile.chooses_group):
             return duty
         bases = (duty.base, *duty.other_bases)
         base = self._trained_before(duty, bases) or await self._best(duty, bases)

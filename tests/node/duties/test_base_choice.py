@@ -50,17 +50,25 @@ async def add_images(node, folder, convention, *options):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("model", "conventions"),
-    [(f'{BUILT_IN}compression = "int8"', (0, 0, 0, 1, 1, 2, 2)), ('recipe = "own"', (0, 0, 0, 2, 2))],
-    ids=["built-in", "own model"],
+    ("model", "conventions", "source"),
+    [
+        (f'{BUILT_IN}compression = "int8"', (0, 0, 0, 1, 1, 2, 2), IMAGES),
+        ('recipe = "own"', (0, 0, 0, 2, 2), IMAGES),
+        (
+            'recipe = "own"\nclusters = 2',
+            (0, 0, 0, 2, 2),
+            f"{IMAGES}\nloss = nn.MultiMarginLoss()\n",
+        ),
+    ],
+    ids=["built-in", "own model", "own loss"],
 )
 async def test_a_late_site_and_one_with_new_data_train_from_their_group_s_model(
-    tmp_path, monkeypatch, model, conventions
+    tmp_path, monkeypatch, model, conventions, source
 ):
     count, reveal, held = len(conventions), ClientDuties.reveal, {4}
     homes, recipe = (
         small_network(tmp_path, validators=4, clients=count - 3).homes,
-        write_recipe(tmp_path / "own", IMAGES),
+        write_recipe(tmp_path / "own", source),
     )
 
     async def reveal_later(self, duty):
@@ -83,7 +91,7 @@ async def test_a_late_site_and_one_with_new_data_train_from_their_group_s_model(
             await join(number, convention)
         await eventually(lambda: (one := learning_round(nodes[0])) and one.slot.number == 4 and one.phase > 1)
         await join(count, 2)
-        await join(0, 2, "--force")
+        await join(0, 2, "--force", "--confirm", "values:label")
         await eventually(lambda: all_tasks(nodes[0].chain.tree)[1].clients == count + 1)
         held.clear()
         await until_done(nodes)

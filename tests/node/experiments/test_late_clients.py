@@ -9,7 +9,9 @@ import pytest
 
 from bflnode.fl.simulation.population import Population
 from bflnode.node.experiments.round import Simulation
+from tests.fl.recipes.modules import CLASSIFIER, module_recipe
 
+from .test_recipe_run import make as recipe_experiment
 from .test_run import folder as folder
 from .test_run import rows, run
 from .test_task import make as make
@@ -50,3 +52,13 @@ def test_the_label_check_accepts_labels_that_the_clients_cluster_confirms(make, 
     monkeypatch.setattr(Population, "shard", reversed_labels)
     made = make({"rule": "paa", "similarity": "updates"}, data={"kind": "digits"}, clients=5, rounds=3, alphas=[0])
     assert len(play(made, 3).included) == included
+
+
+@pytest.mark.slow
+def test_late_clients_with_their_own_loss_choose_their_groups(tmp_path, monkeypatch):
+    monkeypatch.setattr(Simulation, "_clients", lambda _, number: tuple(range(4 if number < 4 else 6)))
+    module_recipe(tmp_path / "recipe", f"{CLASSIFIER}loss = nn.CrossEntropyLoss()")
+    settings = {"clients": 6, "sample": 4, "rounds": 4, "alphas": [0], "data": {"samples": 900}}
+    settings |= {"shift": {"name": "rotation", "groups": 2}, "training": {"learning_rate": 0.03}}
+    run(made := recipe_experiment(tmp_path, **settings, methods=[{"name": "prior-rows", "clusters": 2}]))
+    assert min(float(row["received"]) for row in rows(made, "clients.csv")[-2:]) > 0.6

@@ -77,7 +77,7 @@ def comparison_text(home: Home, specification: TaskSpecification, terms: Terms |
         action = f"cancels the task, for {share:.0%} of its privacy budget ({exceptions})"
     return (
         f"if one of at least {MIN_SITES} sites disagrees with the others in round {number}, this node names it and "
-        f"{action}; {BLIND_SPOTS}"
+        f"{action}; a site that misses that round is compared in its first, usually too late to cancel; {BLIND_SPOTS}"
     )
 
 

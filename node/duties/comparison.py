@@ -1,4 +1,4 @@
-"""Compares the sites' noisy sums once per task, tells the requester and the named site, and may cancel the task.
+"""Compares the sites' noisy sums, each site once, tells the requester and the named site, and may cancel the task.
 
 It follows the chain instead of the node's duties, so it also covers a restart and a node that catches up late. Each
 site computes the result itself: nothing about it is sent, except the requester's ordinary cancellation.
@@ -6,6 +6,7 @@ site computes the result itself: nothing about it is sent, except the requester'
 
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 import trio
@@ -26,6 +27,7 @@ from bflnode.node.chain.live import Chain
 from bflnode.node.chain.task_history import recent_tasks
 from bflnode.node.chain.task_result import has_stopped_training
 from bflnode.node.findings import disagreement
+from bflnode.node.findings.disagreement import ComparedRound
 from bflnode.node.findings.record import SiteFinding, record_finding, stored_findings
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.privacy.guarantee import cost_of, rounds_share, update_share
@@ -33,8 +35,9 @@ from bflnode.node.support.formatting import printable
 from bflnode.node.sync.scheduling import DOWNLOAD_TASK
 from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.aggregation.sum_planning import max_state_bytes
+from bflnode.node.workers.handle import WorkerError
 from bflnode.node.workers.jobs import AgreementJob, AgreementResult
-from bflnode.storage.errors import StorageError
+from bflnode.storage.errors import MissingError, QuotaError, StorageError
 
 from . import auto_cancel
 from .context import DutyContext
@@ -134,20 +137,50 @@ class SiteComparison:
         return self._is_requester(task) or any(one.account in keys for one in registrations(self._chain.tree, task.id))
 
     async def _follow(self, identifier: Hash) -> None:
-        """Conclude one task's comparison. Only a failing disk stops the node."""
+        """Compare each site of a task in its first round, until the task stops training."""
         DOWNLOAD_TASK.set(identifier)
+        task = await self._next_settlement(identifier, 0)
+        concluded = disagreement.concluded_round(stored_findings(self._home, identifier))
+        if not last_settled(self._chain.tree, task):
+            return
+        if obstacle := disagreement.comparison_obstacle(task.specification, task.terms):
+            if self._is_requester(task) and not concluded:
+                self._record(identifier, disagreement.skipped_remark(1, obstacle))
+            return
+        if auto_cancel.cancelled_for(self._home, identifier) is not None and not has_stopped_training(task):
+            with suppress(CannotFulfilError, WorkerError, MissingError, QuotaError):  # the comparison reports them
+                await self._agreements(task, None)  # starts the worker, which would take longer than a fast round
+        while True:
+            task = self._task(identifier)
+            number = last_settled(self._chain.tree, task)
+            for compared in list(disagreement.compared_rounds(self._state, task)):
+                if compared.settled.slot.number > concluded and self._is_told(task, compared):
+                    await self._conclude(identifier, compared)
+                    concluded = compared.settled.slot.number
+            if has_stopped_training(task):
+                break
+            await self._next_settlement(identifier, number)
+        if not concluded:
+            whose = "" if self._is_requester(task) else " of this site"
+            reason = f"no round had gradients{whose} to compare"
+            self._record(identifier, disagreement.skipped_remark(number, reason))
+
+    def _is_told(self, task: Task, compared: ComparedRound) -> bool:
+        """The requester learns of every site's comparison, and any other site only of its own."""
+        own = current_key(self._chain.tree, self._own)
+        return self._is_requester(task) or any(compared.sites[index] == own for index in compared.new)
+
+    async def _conclude(self, identifier: Hash, compared: ComparedRound) -> None:
+        """Record one round's result, trying again while the task is recent. Only a failing disk stops the node."""
         pause_s = FIRST_PAUSE_S
-        while not any(map(disagreement.is_conclusion, stored_findings(self._home, identifier))):
+        while True:
             try:
-                if finding := await self._conclusion(identifier):
-                    self._record(identifier, finding)
+                self._record(identifier, await self._conclusion(self._task(identifier), compared))
             except Exception as error:  # one task must not stop consensus or the other tasks
                 if is_disk_failure(error):
                     raise
-                task = self._task(identifier)
-                number = profile_of(task).compared_round
-                self._record(identifier, disagreement.failed_remark(number, error_line(error)))
-                if task not in recent_tasks(self._chain.tree):
+                self._record(identifier, disagreement.failed_remark(compared.settled.slot.number, error_line(error)))
+                if self._task(identifier) not in recent_tasks(self._chain.tree):
                     return
                 await trio.sleep(pause_s)
                 pause_s = min(2 * pause_s, MAX_PAUSE_S)
@@ -158,41 +191,31 @@ class SiteComparison:
         name, own = self._task(identifier).specification.name, account_text(self._own)
         record_finding(self._home, identifier, name, finding, own, replaces=disagreement.COMPARISON)
 
-    async def _conclusion(self, identifier: Hash) -> SiteFinding | None:
-        """The finding for this node's owner; None if the task has ended without a round."""
-        task = await self._wait_for(identifier, lambda one: last_settled(self._chain.tree, one) > 0)
-        if not last_settled(self._chain.tree, task):
-            return None
-        if obstacle := disagreement.comparison_obstacle(task.specification, task.terms):
-            return disagreement.skipped_remark(1, obstacle) if self._is_requester(task) else None
-        if auto_cancel.cancelled_for(self._home, identifier) is not None and not has_stopped_training(task):
-            await self._agreements(task, None)  # starts the worker, which would take longer than a fast round
-        task = await self._wait_for(identifier, lambda one: disagreement.compared_round(self._state, one) is not None)
-        if (settled := disagreement.compared_round(self._state, task)) is None:
-            return disagreement.skipped_remark(last_settled(self._state, task), "no round had gradients to compare")
-        number, sites = settled.slot.number, [settled.clients[position].account for position in settled.included]
+    async def _conclusion(self, task: Task, compared: ComparedRound) -> SiteFinding:
+        """One round's finding for this node's owner."""
+        settled, sites, number = compared.settled, compared.sites, compared.settled.slot.number
         if len(sites) < disagreement.MIN_SITES:
             reason = f"it needs the accepted sums of {disagreement.MIN_SITES} sites, and the round had {len(sites)}"
             return disagreement.skipped_remark(number, reason)
         keys, is_requester = lineage(self._chain.tree, self._own), self._is_requester(task)
-        if not is_requester and not any(site in keys for site in sites):
-            return disagreement.skipped_remark(number, "the round has no accepted sums of this site")
         found = await self._agreements(task, settled)
-        index = disagreement.named_index(found.agreements)
+        index = disagreement.named_index(found.agreements, compared.new)
         multiples = noise_multiples(task, settled, found.noise_variances)
         noisy = None if index is None else disagreement.framing_index(index, multiples)
         if noisy is not None and is_requester:
-            (name,) = self._names_of([current_key(self._chain.tree, sites[noisy])])
+            (name,) = self._names_of([sites[noisy]])
             return disagreement.noisy_site_remark(number, printable(name), multiples[noisy])
         if index is None or noisy is not None or not (is_requester or sites[index] in keys):
-            return disagreement.unnamed_remark(number, len(sites), is_requester=is_requester)
-        return await self._warning(self._task(identifier), _Named(sites[index], number, found.agreements[index]))
+            has_named = any(one.kind == disagreement.NAMED for one in stored_findings(self._home, task.id))
+            count = compared.earlier + len(compared.new)
+            return disagreement.unnamed_remark(number, count, is_requester=is_requester, has_named=has_named)
+        return await self._warning(self._task(task.id), _Named(sites[index], number, found.agreements[index]))
 
-    async def _wait_for(self, identifier: Hash, is_ready: Callable[[Task], bool]) -> Task:
-        """The task once it is ready or has stopped training, at a node that is not replaying old blocks."""
+    async def _next_settlement(self, identifier: Hash, number: int) -> Task:
+        """The task after a later round or the end of training, at a node that is not replaying old blocks."""
         while True:
             changed, task, is_behind = self._chain.changed, self._task(identifier), self._runner.is_far_behind()
-            if not is_behind and (has_stopped_training(task) or is_ready(task)):
+            if not is_behind and (has_stopped_training(task) or last_settled(self._chain.tree, task) > number):
                 return task
             with trio.move_on_after(LOOK_AGAIN_S if is_behind else float("inf")):
                 await changed.wait()

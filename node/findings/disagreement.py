@@ -1,17 +1,21 @@
-"""The comparison of the sites' noisy sums: which round it reads, which site it names, and its findings.
+"""The comparison of the sites' noisy sums: which rounds it reads, which site it names, and its findings.
 
 The measure is `fl.sums.disagreement`. `duties.comparison` runs it, and `duties.auto_cancel` may cancel the task.
 """
 
 import json
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.sums import has_failed
+from bflnode.consensus.state.membership import current_key
 from bflnode.consensus.state.tables import SETTLED, settled_key
 from bflnode.consensus.state.tree import StateReader
 from bflnode.node.task_profile import task_profile
@@ -50,14 +54,40 @@ def comparison_obstacle(specification: TaskSpecification, terms: Terms | None) -
     return f"it needs an outcome with two classes, not {specification.classes}" * (specification.classes > 2)
 
 
-def compared_round(state: StateReader, task: Task) -> SettledRound | None:
-    """The round with the first gradients, once it is settled. The round after a failed one repeats its work."""
-    remaining = task_profile(task.specification, task.terms).compared_round
-    for number in range(1, min(last_settled(state, task) + 1, task.specification.rounds)):  # the last may calibrate
-        settled = SETTLED.get(state, settled_key(task.id, number))
-        if settled is not None and not has_failed(settled) and not (remaining := remaining - 1):
-            return settled
-    return None
+@dataclass(frozen=True, slots=True)
+class ComparedRound:
+    """A settled round with gradients, in which some sites have not been compared yet.
+
+    Attributes:
+        settled: the round.
+        sites: the current keys of its included sites.
+        new: the indices in `sites` of those that no earlier round has compared. Only they can be named.
+        earlier: the number of sites that earlier rounds have compared.
+    """
+
+    settled: SettledRound
+    sites: tuple[AccountId, ...]
+    new: tuple[int, ...]
+    earlier: int
+
+
+def compared_rounds(state: StateReader, task: Task) -> Iterator[ComparedRound]:
+    """Each site's first round with accepted gradients, and if that had too few sites, also its first with enough."""
+    skipped = task_profile(task.specification, task.terms).compared_round - 1
+    # `gam` begins with a round of counts, which is repeated if it fails, and ends with one that only calibrates.
+    numbers = range(1, min(last_settled(state, task), task.specification.rounds - skipped) + 1)
+    rounds = (SETTLED.get(state, settled_key(task.id, number)) for number in numbers)
+    seen: set[AccountId] = set()
+    compared: set[AccountId] = set()
+    for settled in islice((one for one in rounds if one is not None and not has_failed(one)), skipped, None):
+        sites = tuple(current_key(state, settled.clients[position].account) for position in settled.included)
+        has_enough = len(sites) >= MIN_SITES
+        known = compared if has_enough else seen
+        if new := tuple(index for index, site in enumerate(sites) if site not in known):
+            yield ComparedRound(settled, sites, new, len(compared))
+        seen.update(sites)
+        if has_enough:
+            compared.update(sites)
 
 
 def registered_counts(settled: SettledRound) -> tuple[int, ...]:
@@ -66,10 +96,10 @@ def registered_counts(settled: SettledRound) -> tuple[int, ...]:
     return tuple(uncapped.get(position, settled.clients[position].samples) for position in settled.included)
 
 
-def named_index(agreements: Sequence[float]) -> int | None:
-    """The index of the site that disagrees with the others, if one does."""
-    lowest = min(agreements)
-    return agreements.index(lowest) if lowest < LIMIT else None
+def named_index(agreements: Sequence[float], among: Sequence[int] = ()) -> int | None:
+    """The index of the site that disagrees with the others, if one does. `among` limits it to these indices."""
+    lowest = min(among or range(len(agreements)), key=agreements.__getitem__)
+    return lowest if agreements[lowest] < LIMIT else None
 
 
 def framing_index(named: int, noise_multiples: Sequence[float]) -> int | None:
@@ -105,9 +135,11 @@ def retraining_command(task: Task, sites: Sequence[str]) -> str:
     return f"bflnode task publish {task.number} --set {shlex.quote(setting)}"
 
 
-def unnamed_remark(number: int, sites: int, *, is_requester: bool) -> SiteFinding:
-    """Other sites get the same remark whether or not a third site was named."""
+def unnamed_remark(number: int, sites: int, *, is_requester: bool, has_named: bool) -> SiteFinding:
+    """The remark after so many sites were compared. Other sites get the same whether or not a third site was named."""
     summary = f"named none of the {sites} sites" if is_requester else "did not name this site"
+    if is_requester and has_named:
+        summary = f"named no further one of the {sites} sites"
     return _remark(number, summary, f"that does not show that the data is right, since {BLIND_SPOTS}")
 
 
@@ -131,9 +163,14 @@ def failed_remark(number: int, reason: str) -> SiteFinding:
     return _remark(number, f"could not run yet, because {reason}", "", remedy)
 
 
-def is_conclusion(finding: SiteFinding) -> bool:
-    """Whether a stored finding shows that the node has finished the task's comparison."""
-    return finding.kind == NAMED or (finding.kind == COMPARISON and not finding.remedy)
+def concluded_round(findings: Iterable[SiteFinding]) -> int:
+    """The round up to which the stored findings show that the node has compared a task's sites; 0 for none."""
+    numbers = [0]
+    for finding in findings:
+        if finding.kind in (NAMED, COMPARISON):
+            has_failed_there = finding.kind == COMPARISON and finding.remedy
+            numbers.append(finding.round - 1 if has_failed_there else finding.round)
+    return max(numbers)
 
 
 def _remark(number: int, summary: str, consequence: str, remedy: str = "") -> SiteFinding:

@@ -105,11 +105,28 @@ class GamEngine:
                 models.append(self._model(replace(step.state, point=point)))
         return models
 
-    def first_gradients(self, start: RoundStart, vectors: Sequence[Total]) -> tuple[Array, float]:
-        """The round after the counts starts from the constant model, and its sums have sensitivity 1."""
+    def first_gradients(self, start: RoundStart, vectors: Sequence[Total], shares: Array) -> tuple[Array, float]:
+        """The sums have sensitivity 1. Later rounds give only the component along the coefficients.
+
+        Most other directions are noise by then. There is no Hessian, so a secant replaces it: the change from the
+        oldest stored gradient to the median site's.
+        """
+        sums = np.array([one.values for one in vectors])
         with _checked_arithmetic():
             state = State.from_bytes(start.state, self.design)
-        return np.array([gradient_values(self.design, state, one.values)[1:].ravel() for one in vectors]), 1.0
+            gradients = np.array([gradient_values(self.design, state, values)[1:].ravel() for values in sums])
+            if not state.history or not state.point[1:].any():
+                return gradients, 1.0
+            total = Total(sums.sum(axis=0), len(vectors), sum(one.noise_variance for one in vectors))
+            curvature = self._step(start, total).state.scales.curvature
+            factors = curvature * scaling(self.design, state, is_last=False).gradient[1:, None]
+        oldest = state.history[0]
+        first = (factors * (oldest.slope + oldest.point)[1:]).ravel()
+        direction = (factors * state.point[1:]).ravel()
+        direction /= np.linalg.norm(direction)
+        components = gradients @ direction
+        fitted = first @ direction - np.median(components / shares)
+        return (components + shares * fitted)[:, None], 1.0
 
     def _is_last(self, start: RoundStart) -> bool:
         return start.number >= self.rounds

@@ -22,6 +22,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors
 
 from .budget import budget_share
+from .curvature import Curvature, estimate_curvature
 from .design import Design, linear_model, logit_count
 from .site_sums import sensitivity, site_sums
 from .state import State, StateError
@@ -38,6 +39,9 @@ MAX_CLASSES = 20
 
 MAX_TARGET_MAGNITUDE = 1e38
 """A numeric target's centre and scale must fit a float32 model."""
+
+LOGISTIC_VARIANCE, MAX_WIDENING = 2.9, 5.0
+"""The variance of the normal density that is closest to the logistic one, 1.7², and a bound for a noisy Hessian."""
 
 
 def supports(inputs: int, classes: int) -> bool:
@@ -114,14 +118,19 @@ class NewtonEngine:
                 models.append(self._model(step.coefficients + change, step.state.centre))
         return models
 
-    def first_gradients(self, start: RoundStart, vectors: Sequence[Total]) -> tuple[Array, float]:
-        """The first round's gradients, moved to the base rate and to the pooled centre as in `first_step`."""
+    def first_gradients(self, start: RoundStart, vectors: Sequence[Total], shares: Array) -> tuple[Array, float]:
+        """The first round's gradients are moved to the base rate and to the pooled centre, as in `first_step`."""
         size, sums = self.design.inputs + 1, np.array([one.values for one in vectors])
         total = Total(sums.sum(axis=0), len(vectors), sum(one.noise_variance for one in vectors))
         with _checked_arithmetic():
             before = self._state(start)
+            bounds = sensitivity(self.design, before)
+            if before.steps:
+                pooled = estimate_curvature(self.design, before, total.values, total.noise_variance * bounds**2)
+                fitted = _fitted_gradient(pooled, before.point[0, 1:])
+                return sums[:, 1:size] - sums[:, :1] * pooled.mean + np.outer(shares, fitted), float(bounds[1] ** 2)
             moved = self._step(start, total).state.centre - before.centre
-        shift, bounds = total.values[0] / max(total.values[size], 1.0), sensitivity(self.design, before)
+        shift = total.values[0] / max(total.values[size], 1.0)
         gradients = sums[:, :size] - shift * sums[:, size : 2 * size]
         return gradients[:, 1:] - gradients[:, :1] * moved, float(bounds[1] ** 2 + (shift * bounds[size + 1]) ** 2)
 
@@ -175,6 +184,17 @@ def newton_engine(task: SumTask) -> NewtonEngine:
     if max(map(abs, design.target)) > MAX_TARGET_MAGNITUDE:
         raise UnsupportedTaskError("the target's centre or scale exceeds float32: use a larger unit")
     return NewtonEngine(design, task.rounds, task.is_private)
+
+
+def _fitted_gradient(curvature: Curvature, slopes: Array) -> Array:
+    """The sum of a logistic model's predictions times the centred inputs, by Stein's lemma for normal inputs.
+
+    The lemma needs the inputs' own covariance. The Hessian weights rows by the logistic density, which narrows the
+    logits' variance v to w, with 1 / w = 1 / v + 1 / `LOGISTIC_VARIANCE`.
+    """
+    direction: Array = curvature.covariance @ slopes
+    narrowing = max(1 - float(slopes @ direction) / LOGISTIC_VARIANCE, 1 / MAX_WIDENING)
+    return curvature.count * direction / narrowing
 
 
 @contextmanager

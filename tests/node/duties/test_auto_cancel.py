@@ -10,7 +10,7 @@ import pytest
 
 from benchmarks.scorecard.grid.sum_cells import faulty_site
 from benchmarks.scorecard.grid.sum_sites import Consortium
-from benchmarks.scorecard.grid.sum_task import Memo, Setup, SumRun, honest_sites
+from benchmarks.scorecard.grid.sum_task import Memo, Setup, SumRun, honest_sites, with_training_rows
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.consensus.codec.keys import SecretKey, account_text
@@ -20,7 +20,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import Home
 from bflnode.node.duties.auto_cancel import comparison_text, is_in_time, task_share
 from bflnode.node.duties.comparison import noise_multiples
-from bflnode.node.findings.disagreement import compared_round, framing_index, named_index, retraining_command
+from bflnode.node.findings.disagreement import compared_rounds, framing_index, named_index, retraining_command
 from bflnode.node.tasks.notes import visibility_text
 from tests.node.tasks.test_sums import NUMERIC, SCHEMA, drafted
 
@@ -55,12 +55,56 @@ def named(run):
     return None if index is None else list(found)[index]
 
 
+def comparisons(run):
+    """Each compared round's number, and its new sites."""
+    return [
+        (one.settled.slot.number, {run.chain.number_of(one.sites[index]) for index in one.new})
+        for one in compared_rounds(run.chain.tree, run.chain.stored_task)
+    ]
+
+
+def played_late(kind, number, fault, sites=4):
+    """Site 1 joins in round `number`, after which the task is halted."""
+    data = consortium(sites)
+    members = honest_sites(data)
+    if fault == "reversed":
+        members[1] = faulty_site(members[1], fault, EVERY_ROUND, data, 0)
+    elif fault == "unrelated":
+        members[1] = with_training_rows(members[1], lambda rows: replace(rows, labels=np.roll(rows.labels, 1)))
+    members[1] = replace(members[1], rounds=range(number, 11), is_late=True)
+    return SumRun(Setup(kind, 1), data, members, Memo()).play(number)
+
+
+@pytest.mark.parametrize(("kind", "number"), [("gam", 3), ("gam", 9), ("linear", 2), ("linear", 8)])
+def test_a_late_site_is_compared_in_its_first_round_and_named_only_if_reversed(kind, number):
+    """The raw gradient of a site whose inputs predict nothing also points against the others' by then."""
+    runs = [played_late(kind, number, fault) for fault in ("reversed", "unrelated", "none")]
+
+    assert [named(run) for run in runs] == [1, None, None]
+    assert comparisons(runs[0])[1:] == [(number, {1})]
+
+
+@pytest.mark.parametrize(("kind", "first"), [("gam", 2), ("linear", 1)])
+def test_two_sites_are_compared_once_a_third_has_joined(kind, first):
+    run = played_late(kind, 5, "reversed", sites=3)
+
+    assert (comparisons(run), named(run)) == ([(first, {0, 2}), (5, {0, 1, 2})], 1)
+
+
+def test_the_calibration_round_of_gam_is_not_compared():
+    assert comparisons(played_late("gam", 10, "reversed")) == [(2, {0, 2, 3})]
+
+
+def test_a_site_is_named_only_in_the_round_that_compares_it():
+    assert [named_index([-9.0, 5.0, -4.0], among) for among in ((), (2,), (1,))] == [0, 2, None]
+
+
 @pytest.mark.parametrize("sites", [3, 4])
 @pytest.mark.parametrize(("kind", "number"), [("gam", 2), ("linear", 1)])
 def test_only_a_reversed_site_is_named(kind, number, sites):
     run = played(kind, number, {1: ("reversed", EVERY_ROUND)}, sites)
 
-    assert compared_round(run.chain.tree, run.chain.stored_task) == run.settled[-1]
+    assert comparisons(run) == [(number, set(range(sites)))]
     assert (named(run), named(played(kind, number, sites=sites))) == (1, None)
 
 
@@ -114,7 +158,7 @@ def test_sums_that_screening_rejected_are_not_compared():
 def test_a_spoilt_round_postpones_the_comparison():
     run = played("gam", 3, dict.fromkeys(range(4), ("x100", [1])))
 
-    assert compared_round(run.chain.tree, run.chain.stored_task).slot.number == 3
+    assert comparisons(run) == [(3, {0, 1, 2, 3})]
 
 
 @pytest.mark.parametrize(("settled", "share", "is_early"), [(2, 0.294, True), (3, 0.393, False)])

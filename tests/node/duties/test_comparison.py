@@ -36,6 +36,8 @@ from tests.node.nodes import (
     by_command,
     by_program,
     going,
+    learning_round,
+    let_pass,
     opened,
     running,
     settled_rounds,
@@ -64,13 +66,13 @@ def write_export(path, site, *, is_reversed=False, shift=0):
         csv.writer(file).writerows([("patient", "age", "weight", "ill"), *rows])
 
 
-def network(*options, sites=SITES):
+def network(*options, sites=SITES, waiting=("--wait-for-all",)):
     for site in sites:
         write_export(f"patients/{site}.csv", site, is_reversed=site == "west")
     if "west" in sites:  # its operator wrongly confirms the codes
         Path("patients/west.toml").write_text('value.ill.0 = "0"\nvalue.ill.1 = "1"\n')
     data = ("--sites", "patients", "--outcome", "ill", "--unit", "patient")
-    homes = created("net", *data, "--no-control", "--wait-for-all", *options).homes
+    homes = created("net", *data, "--no-control", *waiting, *options).homes
     for home in homes:
         change_settings(home, {"training": {"epsilon": 10}})
     return homes
@@ -273,6 +275,41 @@ async def test_a_site_that_keeps_differing_gets_only_one_task_cancelled(monkeypa
             assert ("cancellation is turned off" in own, "is not copied" in own) == (True, False)
             assert ("cancels the task" in other, "is not copied: --set auto_cancel=false" in other) == (True, True)
             assert "is not copied" not in await said(north, "task", "publish", 4, "--dry-run")
+
+
+async def test_a_site_that_misses_the_first_round_learns_its_time_and_is_compared_in_the_next(monkeypatch):
+    homes = network("--rounds", 2, "--set", "min_participants=3", waiting=())
+    async with opened(homes) as nodes:
+        west, may_go_on = nodes[3], trio.Event()
+        for node in nodes:
+
+            async def held(job, on_progress, node=node, execute=node.workers._execute):
+                if isinstance(job, StatisticJob) and job.round.number == 1 and node is west:
+                    await trio.sleep_forever()
+                if isinstance(job, StatisticJob) and job.round.number == 2:
+                    await may_go_on.wait()
+                return await execute(job, on_progress)
+
+            monkeypatch.setattr(node.workers, "_execute", held)
+        async with going(nodes):
+            await until(west, lambda: (one := learning_round(west)) and one.is_in_grace)
+            await let_pass(nodes, monkeypatch, lambda: settled_rounds(west))
+            assert "named none of the 3 sites" in await concluded(nodes[0], 0)
+            await eventually(west.duty_runner.failures.all)
+            remedy = re.search(
+                r"allowed (\d+) s for training, because .* again with (.*?);", await said(west, "health")
+            )
+            assert (int(remedy[1]) < 600, remedy[2]) == (True, "wait_for_all = true")
+            may_go_on.set()
+            await until_done(nodes)
+            for node in (nodes[0], west):
+                await eventually(lambda node=node: is_named(node))
+                assert re.search(f"In round 2, .* {WARNING}", text := await said(node, "task", "show"))
+                assert "named none" not in text
+
+
+def is_named(node):
+    return any(one.summary == WARNING for one in stored_findings(node.home, task(node).id))
 
 
 async def test_with_two_sites_the_requester_learns_that_nothing_was_compared():

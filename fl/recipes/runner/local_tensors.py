@@ -55,7 +55,9 @@ class LocalTensors:
             with self._file.open("rb") as file, np.load(file) as saved:
                 for name in saved:
                     if hasattr(like := tensors.get(name), "detach"):
-                        tensors[name].data = sys.modules["torch"].from_numpy(saved[name]).to(like)
+                        values = sys.modules["torch"].from_numpy(saved[name]).to(like)
+                        if not values.equal(tensors[name]):  # otherwise it keeps any memory that it shares
+                            tensors[name].data = values
                     elif isinstance(self._model, dict):
                         self._model[name] = saved[name]
         except (ValueError, EOFError, zipfile.BadZipFile) as error:

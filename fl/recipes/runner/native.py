@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 
 from .adapter import Config, check_exchange, exchanged, placeholders, seed_all, seed_call
+from .built_state import BuiltState
 from .channel import Arrays, Failure, Fault, OwnedArrays, alert, require_like, warn
 from .generators import guarded_seeds
 from .library import use_library
@@ -72,6 +73,7 @@ class NativeRecipe:
         self._names: list[str] = []
         self._site: object = None
         self._local: LocalTensors | None = None
+        self._built_state: BuiltState | None = None
         self._splits = Splits()
         self._generators = GlobalGenerators(code)
         self._base: tuple[int, ...] | None = None
@@ -211,10 +213,16 @@ class NativeRecipe:
         """Drop the model and data of another dataset or state folder: an experiment has a new one each round."""
         site = (config.state, config.node_config, data, data.stat().st_mtime_ns if data.is_file() else None)
         if site != self._site:
-            self._site, self._model, self._local, self._splits = site, None, None, Splits()
+            self._drop_model()
+            self._site, self._splits = site, Splits()
+
+    def _drop_model(self) -> None:
+        if self._built_state is not None:
+            self._built_state.restore()  # `build_model` may return the same object again
+        self._model = self._local = self._built_state = None
 
     def _build(self, seed: int, config: Config) -> None:
-        self._model = self._local = None  # frees their memory first
+        self._drop_model()  # frees its memory first
         self._collect_garbage()
         seed_all(seed)
         self._model = with_settings(self._code.build_model, config)
@@ -265,9 +273,15 @@ class NativeRecipe:
         if self._model is None:
             self._build_at_site(config)
             self._local = LocalTensors(self._model, self._weights(), config.state)
+            if self._is_module:
+                self._built_state = BuiltState(self._model.to(config.device), self._weights().keys())
             self._local.restore()
 
     def _load(self, tensors: OwnedArrays, config: Config, *, is_training: bool) -> None:
+        """Make the model equal to a new one with these tensors and the site's local ones."""
+        if self._model is not None and self._built_state is not None and self._local is not None:
+            self._built_state.restore()
+            self._local.restore()
         self._require_model(config)
         if self.is_verified and self._base and (expected := (self.task_module or {}).get("frozen")):
             require_same_precision(self._base, expected)

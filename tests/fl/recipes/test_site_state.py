@@ -2,6 +2,8 @@
 
 import random
 from dataclasses import replace
+from functools import cache
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -141,3 +143,87 @@ def test_a_requester_without_data_is_told_of_batch_statistics_that_stay_local(ca
     assert "no tensor" not in capsys.readouterr().err
     frozen_backbone(lambda model: model[1].state_dict(prefix="1.")).describe(None, CONFIG)
     assert "no tensor 0.running_mean" in capsys.readouterr().err
+
+
+class Caching(nn.Linear):
+    """Keeps the first weight that it sees, in each place that a model might."""
+
+    def __init__(self):
+        super().__init__(1, 1)
+        self.is_stale, self.history, self.helper, self.array = True, [], SimpleNamespace(), np.zeros(1)
+        self.register_buffer("unsaved", torch.zeros(1), persistent=False)
+        self.register_buffer("unsent", torch.zeros(1))
+        first = None
+
+        def enclosed():
+            nonlocal first
+            return (first := first or self.weight.item())
+
+        self.enclosed = enclosed
+
+    @cache  # noqa: B019 - as in a user's model
+    def memoised(self):
+        return self.weight.item()
+
+    def forward(self):
+        weight = self.weight.item()
+        if self.is_stale:
+            self.flagged, self.is_stale = weight, False
+        self.history.append(weight)
+        arrays = {"array": self.array, "unsaved": self.unsaved, "unsent": self.unsent}
+        for array in arrays.values():
+            array[0] = array[0] or weight
+        return {name: array.item() for name, array in arrays.items()} | {
+            "flagged": self.flagged,
+            "history": self.history[0],
+            "helper": vars(self.helper).setdefault("weight", weight),
+            "enclosed": self.enclosed(),
+            "memoised": self.memoised(),
+        }
+
+
+@pytest.mark.parametrize("build_model", [Caching, cache(Caching)], ids=["new object", "same object"])
+def test_scores_are_those_of_the_loaded_weights_whatever_the_model_caches(tmp_path, build_model):
+    recipe = recipe_of(
+        build_model=build_model,
+        get_weights=lambda model: {"weight": model.weight},
+        evaluate=lambda model, *_: model(),
+    )
+    for weight, site in enumerate(["east", "east", "north"], 1):
+        tensors, config = {"weight": np.full((1, 1), weight, "f4")}, replace(CONFIG, state=tmp_path / site)
+        scores = recipe.evaluate(tensors, tmp_path, config)
+        assert scores == dict.fromkeys(scores, weight)
+
+
+SHARED_WITH_LOAD_DATA = []
+
+
+def test_each_round_restarts_attributes_and_hooks_but_keeps_the_module_and_its_local_tensors(run):
+    calls = []
+
+    def build_model():
+        model = nn.Linear(1, 1)
+        model.base, model.rounds, model.vocabulary = nn.Linear(1, 1).requires_grad_(False), 0, SHARED_WITH_LOAD_DATA
+        model.register_buffer("personal", torch.zeros(1))
+        return model
+
+    def train(model, *_):
+        calls.append((model, model.base.weight.data_ptr()))
+        model.rounds += 1
+        model.personal = model.personal + 1
+        model.weight.register_hook(lambda gradient: 2 * gradient)
+        model.register_forward_hook(lambda _layer, _inputs, output: 3 * output)
+        model(torch.ones(1)).backward()
+        counts = {"rounds": model.rounds, "personal": model.personal, "words": len(model.vocabulary)}
+        return counts | {"gradient": model.weight.grad}
+
+    SHARED_WITH_LOAD_DATA.clear()
+    recipe = recipe_of(
+        build_model=build_model,
+        load_data=lambda *_: SHARED_WITH_LOAD_DATA.append("word"),
+        get_weights=lambda model: {"weight": model.weight},
+        train=train,
+    )
+    rounds = [run(recipe), run(recipe)]
+    assert rounds == [{"rounds": 1, "personal": count, "words": 1, "gradient": 6} for count in (1, 2)]
+    assert calls[0] == calls[1]

@@ -7,6 +7,7 @@ from pathlib import Path
 from types import FunctionType
 from typing import Any, Self
 
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.sample_trees import LoaderForm
 from bflnode.fl.data.samples import Shard
@@ -46,6 +47,10 @@ class Sites:
     def homes(self) -> Mapping[str, Home]:
         """The homes whose metrics and personalised models can be read, by name."""
         return {account_label(account_text(self.home.load_account()), known_names(self.home)): self.home}
+
+    def task_homes(self, _terms: Terms | None, /) -> Mapping[str, Home]:
+        """The `homes` whose data a task with these terms concerns. A testnet omits those that it leaves out."""
+        return self.homes
 
     @property
     def defaults(self) -> Mapping[str, Any]:

@@ -9,6 +9,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
+from bflnode.consensus.chain.terms import Terms, is_compared_by_recipe, is_valued_by_recipe
+from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.home import Home, expanded
@@ -91,15 +93,29 @@ class _AllSites(Sites):
                     "the code: move the recipe into a folder of its own"
                 )
             self._removal.pop_all()
-            dataset_of = partial(recipe_dataset, task=order.body, dataset=self.dataset)
-            approve_code(self.testnet, expanded(order.settings.recipe), readable, dataset_of)
+            homes = self.task_homes(order.body.terms)
+            datasets = {name: [recipe_dataset(home, order.body, self.dataset)] for name, home in homes.items()}
+            without_data: dict[str, list[str]] = {name: [] for name in self._model_runners(order.body)}
+            approve_code(self.testnet, expanded(order.settings.recipe), without_data | datasets, readable)
+            if others := [name for name in without_data if name not in homes]:
+                self._report(f"To check and export models, the code is approved without data at {', '.join(others)}.")
             if self.home.load_testnet_seed() and order.model.manifest.module is None:
                 self._report("`seed` does not apply to a recipe's own training loop, which may draw privacy noise.")
-            for note in class_number_notes(order.model.manifest.recipe, self.homes):
+            for note in class_number_notes(order.model.manifest.recipe, homes):
                 self._report(note)
         for home in self.testnet.homes:  # an approval reads these, possibly before the node has fetched them
             for content in filter(None, (order.manifest, order.schema, order.plan)):
                 BlobStore(home.blobs, is_shared=True).put(content)
+
+    def task_homes(self, terms: Terms | None, /) -> Mapping[str, Home]:
+        named = terms.sites if terms else ()
+        return {name: home for name, home in self.homes.items() if not named or home.load_account() in named}
+
+    def _model_runners(self, task: TaskPublish) -> Sequence[str]:
+        """The requester, which exports a task's models, and the validators if they need its code."""
+        rules = task.specification, task.terms
+        needs_validators = is_valued_by_recipe(*rules) or is_compared_by_recipe(*rules)
+        return self.testnet.nodes[: self.testnet.options.validators if needs_validators else 1]
 
     def approve(self, task: PublishedTask, _code: Path | None = None, /) -> None:
         for name, home in self.homes.items():
@@ -119,7 +135,7 @@ class _AllSites(Sites):
 
 
 class Testnet(Node):
-    """Node processes on this machine. It publishes as its first site, and all sites approve its tasks and code.
+    """Node processes on this machine. It publishes as its first site, and a task's sites approve it and its code.
 
     The nodes stop at the end of a `with` block, with `close()`, or when this process ends in any way.
 

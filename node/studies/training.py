@@ -138,7 +138,8 @@ class TrainingTask(PublishedTask):
         for name in sorted(failures.keys() - self._reported):
             self._reported.add(name)
             self._report(f"Warning: {name} cannot train: {failures[name].splitlines()[0]}")
-        if failures and len(self._sites.homes) - len(failures) < task["specification"]["clients_min"]:
+        able = self._sites.task_homes(task_records(task)[1]).keys() - failures.keys()
+        if failures and len(able) < task["specification"]["clients_min"]:
             name, reason = min(failures.items())
             try:
                 self.cancel()

@@ -1,7 +1,7 @@
 """A testnet that starts without a task. Its owner publishes tasks later, and approves them for every site."""
 
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -123,14 +123,14 @@ def _genesis(testnet: Testnet, seed: int | None) -> Genesis:
 
 
 def approve_code(
-    testnet: Testnet, folder: Path, readable: tuple[Path, ...] = (), dataset_of: Callable[[Home], str] | None = None
+    testnet: Testnet, folder: Path, datasets: Mapping[str, Sequence[str]], readable: tuple[Path, ...] = ()
 ) -> None:
-    """Approve a recipe at all sites for validation and a dataset, by default the first; raises `TaskSettingsError`."""
-    for index, home in enumerate(testnet.homes):
-        place = {"partition-id": index, "num-partitions": len(testnet.nodes)}
-        with recipe_errors(f"{home.root.name}: "):
-            name = FIRST if dataset_of is None else dataset_of(home)
-            RecipeStore(home).add(folder, [name], validates=True, node_config=place, readable=readable)
+    """Approve a recipe for validation and for `datasets`, at the sites that it names; raises `TaskSettingsError`."""
+    for index, (site, home) in enumerate(zip(testnet.nodes, testnet.homes, strict=True)):
+        if site in datasets:
+            place = {"partition-id": index, "num-partitions": len(testnet.nodes)}
+            with recipe_errors(f"{site}: "):
+                RecipeStore(home).add(folder, datasets[site], validates=True, node_config=place, readable=readable)
 
 
 def approve_task(home: Home, identifier: str, notify: Notify, dataset: str = "") -> None:

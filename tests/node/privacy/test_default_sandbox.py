@@ -75,7 +75,7 @@ def test_a_programs_testnet_confines_a_folder_but_not_captured_code(config, expe
     testnet = make_consortium(Path("net").absolute(), datasets, settings, print)
     home = testnet.homes[0]
     for folder in (tiny_recipe(Path("folder")), tiny_recipe(home.drafts / "0" / "notebook", features=4)):
-        approve_code(testnet, folder)
+        approve_code(testnet, folder, dict.fromkeys(testnet.nodes, ("shard",)))
     assert [approval.sandbox for approval in RecipeStore(testnet.homes[1]).approvals()] == expected
 
 

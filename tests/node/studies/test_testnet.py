@@ -12,10 +12,12 @@ from sklearn.datasets import load_digits
 import bflnode
 from bflnode.datasets import load_shard
 from bflnode.fl.tables.loading import TableOptions
+from bflnode.node.ingest.recipes import RecipeStore
 from bflnode.node.testnets.processes import poll
 from bflnode.node.testnets.site_data import read_sites
 from bflnode.studies import StudyError, connect, start_testnet
 from tests.e2e import notebook
+from tests.fl.recipes.tiny import tiny_recipe
 from tests.installation import ROOT
 from tests.node.command_line import read
 from tests.ready_python import RECIPE_IMPORTS, starting_at_once
@@ -95,6 +97,29 @@ def test_a_built_in_model_trains_once_and_an_interrupt_stops_every_process(tmp_p
     assert bflnode.load_model(results.save(tmp_path / "model")).id == real.training(task.name).wait().model().id
     with pytest.raises(FileExistsError):
         results.save(tmp_path / "model", "node0")
+
+
+@pytest.mark.slow
+def test_code_is_approved_only_for_the_data_of_a_tasks_sites(short_path):
+    def build():
+        return torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(64, 10))
+
+    def approved():
+        stores = {name: RecipeStore(node.home) for name, node in net.nodes.items()}
+        return {name: sorted(list(one.datasets) for one in store.approvals()) for name, store in stores.items()}
+
+    config = {"training": {"control": False, "sandbox": False}}
+    with start_testnet(sites=dict.fromkeys("abc", PAIR), config=config, directory=short_path / "net") as net:
+        failing = tiny_recipe(short_path / "code", in_train="raise ValueError")
+        with pytest.raises(StudyError, match="too few sites can train"):
+            net.train(recipe=str(failing), sites=["a"], rounds=1).wait(120)
+        assert approved() == {"a": [["shard"]], "b": [], "c": []}
+
+        assert net.train(build, sites=["b"], rounds=1).wait(300).save(short_path / "model.pt2").is_file()
+        assert approved() == {"a": [[], ["shard"]], "b": [["shard"]], "c": []}
+
+        net.train(build, sites=["a", "b"], rounds=1, pay="shapley", validation=PAIR).wait(300)
+        assert approved()["c"] == [[]]  # as a validator
 
 
 def test_sites_with_different_classes_get_the_same_labels():

@@ -167,7 +167,7 @@ class ImportComparison:
         for column, rows in export.unmasked.items():
             if column not in export.rewritten:
                 text = f"earlier missing value codes would be real values of {column} in {rows_text(rows)}"
-                yield f"values:{column}", f"{text} (restore their `missing` or `value` line in the column mapping file)"
+                yield f"values:{column}", f"{text} (give them a `missing` or `value` line in the column mapping file)"
 
 
 def _present_classes(dataset: Shard) -> tuple[str, ...]:

@@ -23,7 +23,10 @@ from bflnode.fl.tables.values.table import name_key
 from .roles import dictionary_of
 
 ROUNDING = 1e-9
-"""A smaller relative difference comes from a file format or a conversion factor, and is no change."""
+"""A smaller relative difference comes from a file format, and is no change."""
+
+FACTOR_ROUNDING = 1e-3
+"""The same if a column's conversion factor has changed, because people round those, as 0.0833 for a twelfth."""
 
 CHANCE_DEVIATIONS = 4
 """The standard deviations by which a Poisson count must exceed its mean to be more than chance."""
@@ -50,7 +53,7 @@ class ExportChanges:
         obstacle: why a table's rows could not be paired by person; empty if they were.
         rewritten: the columns in which more values have changed than corrections explain, each with its most frequent
             change as the earlier value and the later one.
-        unmasked: by column, the rows with a value that the earlier export declared as missing, and the later does not.
+        unmasked: by column, the rows with a missing value code that the later export does not declare.
         rows: the number of the earlier export's records.
         lost_rows: those among them that have no counterpart in the later export.
         renamed_rows: the rows of gone persons that the later export has under a new identifier.
@@ -136,13 +139,16 @@ def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
     changed, rewritten, unmasked = {}, {}, {}
     for place, name in enumerate(names):
         earlier, later = old_values[old_rows, place], new_values[new_rows, place]
-        is_changed = ~np.isclose(earlier, later, rtol=ROUNDING, atol=0, equal_nan=True)
+        tolerance = ROUNDING if old.factor(name) == new.factor(name) else FACTOR_ROUNDING
+        is_changed = ~np.isclose(earlier, later, rtol=tolerance, atol=0, equal_nan=True)
         if is_changed.any():
             changed[name] = len(np.unique(owners[is_changed]))
         if _is_rewritten(earlier, is_changed, owners):
             stated = old.values([name], old.levels)[old_rows, 0]
             rewritten[name] = _usual_change(stated[is_changed], later[is_changed], old.levels[name], new.levels[name])
-        if codes := old.missing_codes(name) - new.missing_codes(name):
+        if rows := _new_code_rows(earlier, later):
+            unmasked[name] = rows
+        elif codes := old.missing_codes(name) - new.missing_codes(name):
             # A date or an operand of an expression is not stored as it is written, so only its effect shows.
             filled = int((np.isnan(earlier) & is_changed).sum())
             is_many = exceeds_corrections(filled, int(np.isnan(earlier).sum()))
@@ -163,6 +169,14 @@ def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
         lost_rows=len(old_persons) - len(old_rows),
         renamed_rows=_renamed_rows(reappears, np.isin(old_persons, owners)) if now.schema else 0,
     )
+
+
+def _new_code_rows(earlier: _Values, later: _Values) -> int:
+    """Count the rows whose missing value has become one value that no row had before; 0 unless that is most of them."""
+    was_missing = np.isnan(earlier)
+    filled = later[was_missing & ~np.isnan(later) & ~np.isin(later, earlier)]
+    rows = int(np.unique(filled, return_counts=True)[1].max(initial=0))
+    return rows if rows >= MIN_MANY and 2 * rows > was_missing.sum() and not was_missing.all() else 0
 
 
 def _renamed_rows(reappears: NDArray[np.bool_], is_known: NDArray[np.bool_]) -> int:
@@ -286,11 +300,15 @@ class _Export:
         codes += [code for name in names for code, meaning in mapping.value.get(name, {}).items() if not meaning]
         return set(map(comparable, [*codes, *map(text_of, number.missing if number else ())]))
 
+    def factor(self, name: str) -> float:
+        """The factor by which the column mapping converts a column."""
+        return self._mapping.factor.get(name, 1.0)
+
     def stored(self, name: str, cells: set[str]) -> list[float]:
         """Those of the `values` of a column that these comparable cells give."""
         if self.levels[name]:
             return [index for index, level in enumerate(self.levels[name]) if comparable(level) in cells]
-        factor, offset = self._mapping.factor.get(name, 1.0), self._mapping.offset.get(name, 0.0)
+        factor, offset = self.factor(name), self._mapping.offset.get(name, 0.0)
         return [number.value(".") * factor + offset for number in map(numeral, sorted(cells)) if number is not None]
 
     def values(self, names: list[str], levels: Mapping[str, tuple[str, ...]]) -> _Values:

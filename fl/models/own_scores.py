@@ -6,7 +6,7 @@ falls fastest towards each sample's own class.
 
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -28,11 +28,13 @@ class ClassScores:
         layer: the path of the module that returns them.
         classes: their number; 2 for a single score.
         are_probabilities: whether they come from a sigmoid or a softmax.
+        call: which of that module's calls in a step has the scores that the loss compares with the targets.
     """
 
     layer: str
     classes: int
     are_probabilities: bool
+    call: int = -1
 
 
 def scores_in(output: Any) -> torch.Tensor | None:
@@ -92,10 +94,11 @@ def find_scores(
             return None
         if is_inside:
             return found if scores[0].numel() > 1 else None
-        loss_of = partial(_loss_of, model.get_submodule(layer), loss)
-        undecided = torch.full_like(scores, 1 / found.classes if found.are_probabilities else 0).requires_grad_()
-        gradient = torch.autograd.grad(loss_of(undecided), undecided)[0]
-        return found if _favours_labels(gradient, labels) else None
+        undecided = torch.full_like(scores, 1 / found.classes if found.are_probabilities else 0)
+        gradients = _gradients(model.get_submodule(layer), loss, undecided)
+        calls = [at for at, one in enumerate(gradients) if one is not None and _favours_labels(one, labels)]
+        # The model's later calls are on other views of the batch. A layer's are later steps, of which the last counts.
+        return replace(found, call=calls[-1] - len(gradients) if layer else calls[0]) if calls else None
     return None
 
 
@@ -120,9 +123,18 @@ def _with_scores(output: Tree, scores: torch.Tensor) -> Tree:
     return map_tensors(lambda one: scores.clone() if one is original else one, output)
 
 
-def _loss_of(layer: nn.Module, loss: Callable[[], torch.Tensor], scores: torch.Tensor) -> torch.Tensor:
-    with layer.register_forward_hook(lambda _, __, output: _with_scores(output, scores)):
-        return loss()
+def _gradients(
+    layer: nn.Module, loss: Callable[[], torch.Tensor], scores: torch.Tensor
+) -> tuple[torch.Tensor | None, ...]:
+    """The loss's gradient by each of a layer's outputs, if all of them are these scores."""
+    given: list[torch.Tensor] = []
+
+    def replaced(_layer: nn.Module, _inputs: object, output: Tree) -> Tree:
+        given.append(scores.clone().requires_grad_())
+        return _with_scores(output, given[-1])
+
+    with layer.register_forward_hook(replaced):
+        return torch.autograd.grad(loss(), given, allow_unused=True)
 
 
 def _favours_labels(gradient: torch.Tensor, labels: torch.Tensor) -> bool:

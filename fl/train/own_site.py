@@ -261,8 +261,12 @@ def own_loss_pass(
             with mixed_precision(device):
                 total += module.own_objective(module, *batch).item() * size
             if scores and (found := class_labels(module.targets_of(*batch), scores.classes)) is not None:
-                values = outputs[-1] if isinstance(outputs[-1], torch.Tensor) else scores_in(outputs[-1])
-                rows = cast(torch.Tensor, values).reshape(len(found), -1)
+                if not -len(outputs) <= scores.call < len(outputs):  # the step has made fewer calls for this batch
+                    scores = None
+                    continue
+                output = outputs[scores.call]
+                rows = cast(torch.Tensor, output if isinstance(output, torch.Tensor) else scores_in(output))
+                rows = rows.reshape(len(found), -1)
                 logits.append(as_logits(rows, are_probabilities=scores.are_probabilities).numpy(force=True))
                 labels.append(found.numpy(force=True))
             outputs.clear()

@@ -129,7 +129,16 @@ def assert_same_weights(task, model):
     torch.testing.assert_close(task.delivered().classifier.state_dict(), model.state_dict())
 
 
+def two_domains(model, batch, *, is_target_first=False):
+    inputs, labels = batch
+    order = -1 if is_target_first else 1
+    source, target = [model(one) for one in (inputs, -inputs)[::order]][::order]
+    return functional.cross_entropy(source, labels) + 1e-6 * target.square().mean()
+
+
 CLASSIFIERS = {
+    "an unlabelled call last": (mlp, (X, Y), X, {"step": two_domains}),
+    "an unlabelled call first": (mlp, (X, Y), X, {"step": partial(two_domains, is_target_first=True)}),
     "weights": (mlp, (X, Y), X, {"loss": nn.CrossEntropyLoss(torch.tensor([2.0, 1.0]))}),
     "one logit": (partial(mlp, 1), (X, Y), X, {"loss": focal}),
     "sigmoid": (partial(mlp, 1, nn.Sigmoid()), (X, Y[:, None].float()), X, {"loss": nn.BCELoss()}),

@@ -87,6 +87,20 @@ def test_an_outage_of_the_majority_changes_only_the_old_result_with_or_without_c
 
 
 @pytest.mark.slow
+def test_a_random_update_reaches_the_ledger(folder):
+    layout = Drawn("fashion", "00", 2, "equal")
+
+    def revealed(fault):
+        cell = Cell(layout, Event(fault))
+        run = CellRun(cell, sites.draw(layout, folder, 0), RULES[CURRENT] | {"seeds": [0]}, folder / f"run{fault}", {})
+        next(run.rounds())
+        return {run.chain.number_of(one.account): one.revealed for one in run.chain.settled(1).clients}
+
+    honest, faulty = revealed(""), revealed("noise")
+    assert [honest[site] == faulty[site] for site in (0, 1)] == [True, False]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("evasion", "expected"), [("", (False, 2)), ("new-data", (True, 2)), ("one-class", (False, 1))]
 )

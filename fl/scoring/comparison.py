@@ -72,7 +72,7 @@ class Comparison:
         global_model: the model as the site received it.
         fine_tuned: the personalised model; None if the task's clients predict with the global model.
         local_only: a linear model fitted to the site's training rows alone; None if it was not fitted.
-        better_alone: the verdict's metric if the better other model is `worse` than `local_only`; otherwise empty.
+        better_alone: the verdict's metric if its federated model is `worse` than `local_only`; otherwise empty.
         is_significant: whether that verdict is `better` or `worse`.
         best_alone: the baseline that reports show; None if it was not fitted.
         verdict: against that baseline. Its round is that of the journal entry.
@@ -112,8 +112,14 @@ def compare(test: LabelledData, shared: Outputs, tuned: Outputs | None, alone: O
     return compare_scored(test, Scored.of(shared, test), personalised, local)
 
 
-def compare_scored(test: LabelledData, shared: Scored, tuned: Scored | None, alone: Scored | None) -> Comparison:
-    """As `compare`, for models that have been scored."""
+def compare_scored(
+    test: LabelledData, shared: Scored, tuned: Scored | None, alone: Scored | None, *, judged: str = ""
+) -> Comparison:
+    """As `compare`, for models that have been scored.
+
+    `judged` is the verdict's model, `global` or `personalised`. Empty takes the one with the lower loss on these rows,
+    which favours the federated side.
+    """
     calibrated = f"probability of {test.class_names[1] if test.classes == 2 else 'the predicted class'}"
     if test.targets is not None:
         calibrated = f"value of {test.class_names[0]}"
@@ -121,7 +127,7 @@ def compare_scored(test: LabelledData, shared: Scored, tuned: Scored | None, alo
     if alone is None:
         return Comparison(len(test), calibrated, *scores)
     kind, best = "global", shared
-    if tuned is not None and tuned.score.loss < shared.score.loss:
+    if tuned is not None and (judged == "personalised" if judged else tuned.score.loss < shared.score.loss):
         kind, best = "personalised", tuned
     verdict = compare_with_alone(best.measured, alone.measured, model=kind, round_number=None, is_table=True)
     assert verdict is not None, "both models have a loss"

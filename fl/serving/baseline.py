@@ -59,12 +59,13 @@ class ScoredBaseline:
     boosting: Scored | None
     note: str
 
-    def compare(self, test: LabelledData, shared: Scored, tuned: Scored | None) -> Comparison:
-        """Compare the global and the fine-tuned model with it."""
-        linear = compare_scored(test, shared, tuned, self.linear)
+    def compare(self, test: LabelledData, shared: Scored, tuned: Scored | None, *, judged: str = "") -> Comparison:
+        """Compare the global and the fine-tuned model with it; `judged` is as in `compare_scored`."""
+        linear = compare_scored(test, shared, tuned, self.linear, judged=judged)
         if self.boosting is None:
             return with_best_alone(linear, linear, "linear", self.note)
-        return with_best_alone(linear, compare_scored(test, shared, tuned, self.boosting), "boosting", self.note)
+        boosted = compare_scored(test, shared, tuned, self.boosting, judged=judged)
+        return with_best_alone(linear, boosted, "boosting", self.note)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,10 +91,10 @@ class Baseline:
         """The better model."""
         return "linear" if self.boosting is None else "boosting"
 
-    def compare(self, test: LabelledData, shared: Outputs, tuned: Outputs | None) -> Comparison:
+    def compare(self, test: LabelledData, shared: Outputs, tuned: Outputs | None, *, judged: str = "") -> Comparison:
         """Compare the outputs of the global and the fine-tuned model with this baseline."""
         personalised = None if tuned is None else Scored.of(tuned, test)
-        return self.scored(test).compare(test, Scored.of(shared, test), personalised)
+        return self.scored(test).compare(test, Scored.of(shared, test), personalised, judged=judged)
 
     def scored(self, test: LabelledData) -> ScoredBaseline:
         """Its results on the test rows."""

@@ -58,7 +58,12 @@ class CommandInputs:
         return (replace(found, inputs=self._samples(found.inputs)), None) if isinstance(found, Unlabelled) else None
 
     def labelled(
-        self, path: Path | None, names: tuple[str, ...], target: str, read: Callable[[], LabelledData]
+        self,
+        path: Path | None,
+        names: tuple[str, ...],
+        target: str,
+        read: Callable[[], LabelledData],
+        stored: bytes = b"",
     ) -> tuple[LabelledData, Array | None]:
         """Labelled samples with any outputs.
 
@@ -67,10 +72,11 @@ class CommandInputs:
             names: the model's classes.
             target: the label column of images.
             read: reads the data by the rules for importing it.
+            stored: as in `LabelOptions`.
         """
         if path is not None and is_recorded(self.record) and path.suffix.lower() != ARRAY_SUFFIX:
             if isinstance(found := self._prepare(path), TransformedImages):
-                return self._labelled_images(found, path, names, target)
+                return self._labelled_images(found, path, names, LabelOptions(target=target, stored=stored))
         elif path is not None and is_recorded(self.record) and (pair := _labelled_arrays(path, names)) is not None:
             found = self._prepare(pair[0])
             inputs, outputs = self._streamed(found) if isinstance(found, TransformedImages) else self._applied(found)
@@ -83,9 +89,9 @@ class CommandInputs:
         return replace(samples, inputs=inputs), outputs
 
     def _labelled_images(
-        self, images: TransformedImages, path: Path, names: tuple[str, ...], target: str
+        self, images: TransformedImages, path: Path, names: tuple[str, ...], options: LabelOptions
     ) -> tuple[LabelledData, Array | None]:
-        listing = list_images(path, names, LabelOptions(target=target))
+        listing = list_images(path, names, options)
         for note in listing.notes:
             self.consumer.warn(f"{path}: {note}")
         images = images.of([listing])

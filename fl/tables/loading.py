@@ -31,8 +31,10 @@ from .mapping_file import (
     load_mapping,
     stored_entries,
     used_time_columns,
+    with_stored_filters,
     without_columns,
 )
+from .prediction_rows import MisfitError
 from .readers.limits import MAX_DRAFT_COLUMNS
 from .readers.reading import SharedRead
 from .schemas.findings import (
@@ -68,7 +70,7 @@ class TableOptions:
         unoffered: columns left out of a data dictionary or a draft, which the column mapping may still name.
         excluded: columns that the owner excludes and the schema lacks. The file must have them, and none is read.
         stored: for data that a trained model is evaluated on, the mapping of the site's dataset. As in `load_rows`, it
-            applies where `answers` say nothing, and leaves out no row.
+            applies where `answers` say nothing, but here with its `leave_out` rules.
         shared_read: may already hold the table.
         accepts_unlisted: given the finding's text, whether the owner counts values that the schema does not list as
             `other`. It comes from commands that have `--accept-unlisted`; None refuses such a table.
@@ -234,7 +236,7 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
     reading = replace(reading, known_names=known_columns(options.schema, mapping, options.unit, options.target))
     whole = (options.shared_read or SharedRead(progress)).second(path, reading)
     if earlier is not None:
-        mapping = own.after(for_later_table(earlier, whole))
+        mapping = with_stored_filters(own.after(for_later_table(earlier, whole)), options.stored, whole)
     if options.schema is not None:
         _check_excluded(whole, options.schema, mapping, options.excluded)
     stated = options.unit or mapping.unit
@@ -339,6 +341,9 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
             raise DatasetError(f"{path}: {recoded.column} {recoded.text}")
         findings += tuple(_ignored_columns(site, schema))
     serious = [finding for finding in findings if finding.is_serious]
+    if serious and options.stored:  # `data check` lacks the stored mapping, so its answers would override correct ones
+        advice = f"review these suggestions and write the correct ones into {mapping_beside(path)}"
+        raise MisfitError(f"{path} does not match the model's schema: {advice}", tuple(serious))
     if serious:
         raise DatasetError(_refusal(path, options, serious))
     log_questions(site.table, findings)

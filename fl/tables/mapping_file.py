@@ -1,5 +1,6 @@
 """Reads a site's column mapping, and selects the entries and columns that a schema uses."""
 
+import logging
 from collections.abc import Container
 from dataclasses import replace
 from pathlib import Path
@@ -16,8 +17,11 @@ from .schemas.derived import can_derive
 from .schemas.mapping import MAX_BYTES, NO_UNIT, ColumnMapping, mapping_beside, parse_mapping
 from .schemas.numeric_codes import unquoted_code_fault
 from .schemas.schema import Schema
+from .schemas.schema_text import toml_key
 from .schemas.stored_mapping import StoredMapping
-from .values.table import Table
+from .values.table import Table, name_key
+
+_log = logging.getLogger(__name__)
 
 _BY_SCHEMA_COLUMN = ("column", "factor", "offset", "value")
 """The keys of a column mapping whose entries have the schema's column names."""
@@ -74,7 +78,30 @@ def for_later_table(earlier: ColumnMapping, table: Table) -> ColumnMapping:
 def after_stored(own: ColumnMapping, stored: bytes, table: Table) -> ColumnMapping:
     """The mapping of a table of texts, completed as `TableOptions.stored` describes."""
     earlier = replace(parse_mapping(stored, Path("the stored column mapping")), leave_out={}, unit="")
-    return own.after(for_later_table(earlier, table)) if stored else own
+    return with_stored_filters(own.after(for_later_table(earlier, table)), stored, table) if stored else own
+
+
+def with_stored_filters(mapping: ColumnMapping, stored: bytes, table: Table) -> ColumnMapping:
+    """Add the `stored` mapping's `leave_out` rules, for the table's columns that have no rule in `mapping`.
+
+    Raises:
+        DatasetError: the values of such a rule were erased.
+    """
+    rules, overridden = dict(mapping.leave_out), set(map(name_key, mapping.leave_out))
+    for name, values in parse_mapping(stored, Path("the stored column mapping")).leave_out.items():
+        rule = f"leave_out.{toml_key(name)}"
+        if name_key(name) in overridden:
+            continue
+        if not table.has(name):
+            _log.warning("%s: the stored rule %s leaves out no row, since that column is missing", table.path, rule)
+        elif values:
+            rules[name] = values
+        else:
+            raise DatasetError(
+                f"{table.path}: the values of {rule} are not stored, because they may identify people. Write "
+                f'{rule} = ["…"] with the values to leave out into {mapping_beside(table.path)}'
+            )
+    return replace(mapping, leave_out=rules)
 
 
 def prediction_mapping(text: bytes, schema: Schema) -> str:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from bflnode.node.api.named_metrics import format_metric
-from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, SiteModels
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SiteModels
 from bflnode.node.cli.console.comparison import print_comparison
 from bflnode.node.cli.console.measures import area, recalls
 from bflnode.node.cli.console.options import CommandError, examples, home_option, json_option, reading
@@ -159,7 +159,9 @@ def model_eval(
                 read = partial(_read_labelled, home, found, predictor, file, text, target)
                 samples, outputs = _read_by_record(home, found, predictor, file, target, read, prepared=prepared)
             warn_of_absent_classes(predictor)
-            measured = _measure(home, found, predictor, samples, is_test_split=is_test_split, outputs=outputs)
+            measured = _measure(
+                home, found, predictor, samples, is_test_split=is_test_split, is_own=not has_other_data, outputs=outputs
+            )
     except MisfitError as error:
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
         raise CommandError(error.summary) from error
@@ -286,13 +288,17 @@ def _read_by_record(
     from bflnode.node.actions.prediction.predictor_inputs import predictor_inputs
     from bflnode.node.ingest.datasets import IMAGES, kind_and_place
     from bflnode.node.privacy.datasets.store import DatasetStore
+    from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 
     is_dataset = not Path(source).exists() and source in DatasetStore.of(home).names()
     kind, path = ("", None) if is_dataset else kind_and_place(source)
+    if path is not None and load_withdrawals(home).people:
+        warn(f"People who have withdrawn are not left out of {source}: delete any of their records from it first.")
     is_table = bool(found["schema"]) or predictor._table() is not None
     inputs = predictor_inputs(predictor, warn, is_table=is_table, prepared=prepared)
     names = description(home, found).class_names
-    return inputs.labelled(path if kind in (IMAGES, "npz") else None, names, target, read)
+    stored = predictor.dataset.answers if predictor.dataset else b""
+    return inputs.labelled(path if kind in (IMAGES, "npz") else None, names, target, read, stored)
 
 
 def _measure(
@@ -302,6 +308,7 @@ def _measure(
     samples: "LabelledData",
     *,
     is_test_split: bool = False,
+    is_own: bool = False,
     outputs: "Outputs | None" = None,
 ) -> dict[str, Any]:
     from bflnode.fl.data.text_flags import text_warnings
@@ -317,7 +324,11 @@ def _measure(
     outputs = predictor.function()(samples.inputs) if outputs is None else outputs
     result = evaluate_outputs(outputs, samples)
     is_compared = found["schema"] or found["personalisation"] == Personalisation.BLEND
-    comparison = _compare(home, found, predictor, samples, outputs) if is_compared else None
+    # The own split repeats the node's report. Other samples must not choose the model whose verdict they give.
+    judged = GLOBAL if predictor.applied["kind"] == GLOBAL else PERSONALISED
+    comparison = (
+        _compare(home, found, predictor, samples, outputs, judged="" if is_own else judged) if is_compared else None
+    )
     if comparison and is_test_split and _has_repeated_rows(home, found):
         comparison = comparison_without_verdict(comparison)
     return {
@@ -333,7 +344,13 @@ def _measure(
 
 
 def _compare(
-    home: "Home", found: "learning_types.Model", predictor: "Predictor", samples: "LabelledData", outputs: "Outputs"
+    home: "Home",
+    found: "learning_types.Model",
+    predictor: "Predictor",
+    samples: "LabelledData",
+    outputs: "Outputs",
+    *,
+    judged: str,
 ) -> "Comparison":
     """All three models, whichever of them gave `outputs`. Without a local dataset there is only the global model."""
     from bflnode.fl.data.samples import DatasetError
@@ -362,7 +379,7 @@ def _compare(
         boosts_small_sites=boosts_small_sites,
         known=_scored_baseline(home, found),
     )
-    return baseline.compare(samples, shared, tuned)
+    return baseline.compare(samples, shared, tuned, judged=judged)
 
 
 def _scored_baseline(home: "Home", found: "learning_types.Model") -> bytes:

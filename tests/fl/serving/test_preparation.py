@@ -252,6 +252,12 @@ def test_labelled_folders_and_arrays_pass_through_the_transform(files, tmp_path)
         samples, outputs = inputs.labelled(tmp_path / name, ("dog", "cat"), "", None)
         assert (samples.labels.tolist(), outputs) == (labels, pytest.approx(model.outputs(floats)))
 
+    answers = zip(files, ["cat,no", "cat,yes", "dog,yes", "dog,yes"], strict=True)
+    rows = [f"{file.relative_to(tmp_path / 'images')},{answer}" for file, answer in answers]
+    (tmp_path / "images" / "labels.csv").write_text("\n".join(["file,label,consent", *rows]))
+    samples, _ = inputs.labelled(tmp_path / "images", ("dog", "cat"), "label", None, b'leave_out.consent = ["no"]')
+    assert samples.labels.tolist() == [1, 0, 0]
+
 
 def test_the_command_applies_a_files_transform(files, tmp_path):
     (file := tmp_path / "m.safetensors").write_bytes(model_file(None, "linear/3x8x7/2", input_record=RECORD))

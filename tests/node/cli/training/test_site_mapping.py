@@ -1,6 +1,7 @@
 """Every way from a task to a prediction reads a site's rows by its column mapping, which only the owner gets."""
 
 import json
+import re
 import stat
 from pathlib import Path
 
@@ -10,9 +11,10 @@ import pytest
 from PIL import Image
 
 import bflnode
-from bflnode.fl.data.samples import concatenated
+from bflnode.fl.data.samples import DatasetError, concatenated
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.tables.loading import TableOptions, load_table
 from bflnode.node.api.client import fetch_model
 from bflnode.node.config.settings import change_settings
 from bflnode.node.dashboard.steward_views import StewardViews
@@ -84,6 +86,22 @@ def check_every_way(home):
     assert command("model eval --which global --data own.csv")["accuracy"] == accuracy
     Path("own.toml").write_text("missing.our_pounds = [-1]")  # it adds to the stored mapping
     assert command("model eval --which global --data own.csv")["accuracy"] == accuracy
+    check_evaluation(home, command)
+
+
+def check_evaluation(home, command):
+    later = in_own_codes(patients(4, 300)).assign(consent=["no"] * 40 + ["yes"] * 260).astype({"smoker": str})
+    later.loc[:9, "smoker"] = "pipe"  # only in rows without consent
+    later.to_csv("later.csv", index=False)
+    for kind in ("global", "personalised"):
+        answer = command(f"model eval --which {kind} --data later.csv")
+        assert (answer["samples"], answer["comparison"]["verdict"]["model"]) == (260, kind)
+    later[10:].to_csv("everybody.csv", index=False)
+    assert len(command("model predict everybody.csv --which global")["predictions"]) == 290
+
+    command("data withdraw 2005 --yes")
+    result = run("model", "eval", "--which", "global", "--data", "later.csv", "--home", home.root)
+    assert "People who have withdrawn are not left out of later.csv" in result.stderr
 
 
 async def test_every_way_to_a_prediction_applies_the_mapping_and_only_the_owner_gets_it(short_path, monkeypatch):
@@ -102,6 +120,46 @@ async def test_every_way_to_a_prediction_applies_the_mapping_and_only_the_owner_
         await by_program(nodes[1], lambda: check_every_way(homes[1]))
 
 
+@pytest.fixture
+def evaluated(tmp_path):
+    """Load `later.csv`, in which ten rows have an unlisted value, by a stored mapping."""
+    table = patients(1).drop(columns="patient").assign(smoker=lambda rows: rows.smoker.map({0: "never", 1: "daily"}))
+    table.to_csv(tmp_path / "first.csv", index=False)
+    schema = load_table(tmp_path / "first.csv", TableOptions(target="ill")).schema
+    table = table.replace({"smoker": {"daily": "täglich"}}).assign(consent=["no"] * 40 + ["yes"] * 560)
+    table.loc[:9, "smoker"] = "pipe"
+    table.to_csv(tmp_path / "later.csv", index=False)
+
+    def load(rule=""):
+        stored = f'value.smoker."täglich" = "daily"\n{rule}'.encode()
+        return load_table(tmp_path / "later.csv", TableOptions(schema=schema, finds_unit=False, stored=stored))
+
+    return load
+
+
+def test_the_advice_on_an_unlisted_value_keeps_the_stored_entries(evaluated, tmp_path):
+    with pytest.raises(DatasetError, match=r"into \S+later\.toml") as refusal:
+        evaluated()
+    assert "data check" not in str(refusal.value)
+    lines = re.findall("`(.*?)`", str(refusal.value))
+    assert lines == ['value.smoker.pipe = "other"']
+    (tmp_path / "later.toml").write_text(lines[0])
+    assert len(evaluated().data) == 600
+
+
+def test_a_stored_filter_applies_where_the_table_has_its_column(evaluated, caplog):
+    assert len(evaluated('leave_out.consent = ["no"]\nleave_out.ward = ["x"]').data) == 560
+    assert "560 rows; left out: 40 by the column mapping" in caplog.text
+    assert "the stored rule leave_out.ward leaves out no row" in caplog.text
+
+
+def test_an_erased_filter_needs_its_values_again(evaluated, tmp_path):
+    with pytest.raises(DatasetError, match=r"values of leave_out\.consent are not stored.*later\.toml"):
+        evaluated("leave_out.consent = []")
+    (tmp_path / "later.toml").write_text('leave_out.consent = ["no"]')
+    assert len(evaluated("leave_out.consent = []").data) == 560
+
+
 def test_a_later_labels_table_is_read_by_the_stored_mapping(tmp_path):
     pixels = np.random.default_rng(0).integers(256, size=(20, 8, 8), dtype=np.uint8)
     for number, image in enumerate(pixels):
@@ -116,3 +174,4 @@ def test_a_later_labels_table_is_read_by_the_stored_mapping(tmp_path):
     stored, mapped = counts(b"")
     (tmp_path / "labels.toml").unlink()
     assert (mapped, counts(stored)[1], counts(b"")[1]) == ((5, 15), (5, 15), (15, 5))
+    assert counts(b'leave_out.file = ["0.png", "1.png"]')[1] == (15, 3)

@@ -23,7 +23,7 @@ from .mapping_file import for_later_table, known_columns, stored_entries, table_
 from .readers.in_memory import MemoryTable
 from .readers.reading import read_source
 from .schemas.columns import DATE, CategoryColumn, NumberColumn
-from .schemas.findings import Finding, UnitFinding, WeakUnitFinding, mapping_line
+from .schemas.findings import ConversionFinding, Finding, UnitFinding, WeakUnitFinding, mapping_line
 from .schemas.mapping import ColumnMapping
 from .schemas.python_values import texts_by_value
 from .schemas.schema import Schema
@@ -96,6 +96,7 @@ def load_rows(
     is_record = ~np.isin(np.arange(table.rows), list(table.structure.row_notes))
     records = table.rows_where(is_record) if is_record.any() and not is_record.all() else table
     findings = (*checked(records, schema, site).findings, *check_column_rules(table, schema, own))
+    findings = tuple(_confirmed(finding, own) for finding in findings)
     findings += tuple(finding for finding in questions if not finding.is_serious)
     findings += tuple(time_zones.check_for_prediction(used_time_columns(table, schema, site), site.reading))
     findings += tuple(_columns_to_restore(table, schema, site, own, place))
@@ -117,6 +118,13 @@ def load_rows(
         if len(rows) >= FEW:
             notes |= {row: (*notes.get(row, ()), f"{found.column.name} may be in another unit") for row in rows}
     return Rows(table, columns, encoded_inputs(table, schema, site), remarks, dict(sorted(notes.items())))
+
+
+def _confirmed(finding: Finding, own: ColumnMapping) -> Finding:
+    """A conversion that the table's `own` mapping states is applied, even if the values would fit without it."""
+    if isinstance(finding, ConversionFinding) and finding.column in {*own.factor, *own.offset}:
+        return UnitFinding(finding.column, finding.text)
+    return finding
 
 
 def _columns_to_restore(

@@ -18,6 +18,7 @@ from bflnode.fl.tables.schemas.columns import DATE, NumberColumn, text_of
 from bflnode.fl.tables.schemas.derived import operands
 from bflnode.fl.tables.schemas.findings import (
     FEWEST,
+    ConversionFinding,
     Finding,
     UnitFinding,
     WeakUnitFinding,
@@ -241,14 +242,22 @@ def _check_conversion(
     written = (numbers - offset) / factor
     if not guessing.distance(written, column) < guessing.UNLIKE <= guessing.distance(numbers, column):
         return None
-    lines = [mapping_line("factor", name, 1)] * (factor != 1) + [mapping_line("offset", name, 0)] * (offset != 0)
+    before, after, is_few = float(np.median(written)), float(np.median(numbers)), len(numbers) < guessing.FEW
+    # If the scale is as large as the centre, any tiny number is near it. Ratios show that 116 is not about 20000.
+    if is_few and not offset and 0 < before < column.centre and column.centre / before > after / column.centre > 1:
+        return None
+    entries = [entry for entry in (("factor", factor, 1), ("offset", offset, 0)) if entry[1] != entry[2]]
     text = (
-        f"is about {_rounded(float(np.median(written)))} here, and the schema expects about {_expected(column)}: it "
-        f"fits without the unit conversion in the column mapping file. If that is right, write {' and '.join(lines)}"
-    )
-    # A few rows to predict may be extreme cases, such as a child's 70 lb among adults of about 70 kg.
-    is_unmistakable = offset != 0 or not 1 / CLEAR_UNIT_RATIO < factor < CLEAR_UNIT_RATIO
-    return Finding(name, text, is_serious=is_training or is_unmistakable or len(numbers) >= guessing.FEW)
+        f"is about {_rounded(before)} here, and the schema expects about {_expected(column)}: it fits without the unit "
+        "conversion in the column mapping file. If this table is already in the schema's unit, write "
+    ) + " and ".join(mapping_line(key, name, neutral) for key, _, neutral in entries)
+    if not is_training:
+        lines = " and ".join(mapping_line(key, name, value) for key, value, _ in entries)
+        text += f". Otherwise {lines} in this table's own mapping confirms the conversion"
+    # A few rows to predict may be extreme cases: a child's 70 lb among adults of about 70 kg, or a high income.
+    is_in_tail = bool(column.transform) and column.centre < after < column.clipping_range(guessing.UNLIKE)[1]
+    is_large = offset != 0 or not 1 / CLEAR_UNIT_RATIO < factor < CLEAR_UNIT_RATIO
+    return ConversionFinding(name, text, is_serious=is_training or not is_few or (is_large and not is_in_tail))
 
 
 def _expected(column: NumberColumn) -> str:

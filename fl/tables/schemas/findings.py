@@ -42,6 +42,12 @@ class UnitFinding(Finding):
     __slots__ = ()
 
 
+class ConversionFinding(Finding):
+    """Values that fit only without their mapped conversion. For a prediction, the table's own mapping confirms it."""
+
+    __slots__ = ()
+
+
 class UnlistedFinding(Finding):
     """Values that a categorical column does not list. Its `answers` count them as `other`, with the owner's consent."""
 

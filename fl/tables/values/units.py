@@ -90,6 +90,31 @@ CONVERSIONS = (*_ONE_WAY, *(one.reversed() for one in _ONE_WAY))
 
 _UNITS = {conversion.source for conversion in CONVERSIONS} - {"1"}
 
+_SPELLINGS = {
+    name_key(spelling): name_key(unit)
+    for unit, spellings in {
+        "years": "year yrs yr y jahre ans años",
+        "months": "month mos mo mths mth monate mois meses",
+        "weeks": "week wks wk wochen",
+        "days": "day d tage jours días",
+        "hours": "hour hrs hr h",
+        "minutes": "minute mins min",
+        "seconds": "second secs sec s",
+        "kg": "kgs kilogram kilograms",
+        "g": "gram grams",
+        "lb": "lbs pound pounds",
+        "m": "metre metres meter meters",
+        "cm": "centimetre centimetres centimeter centimeters",
+        "mm": "millimetre millimetres millimeter millimeters",
+        "inch": "inches in",
+        "°C": "degC celsius",
+        "°F": "degF fahrenheit",
+        "%": "percent pct",
+    }.items()
+    for spelling in spellings.split()
+}
+"""Other spellings of common units."""
+
 _BRACKET = re.compile(r"[(\[]([^()\[\],=]{1,20})[)\]]\s*$")
 
 _QUANTITIES = {
@@ -143,10 +168,11 @@ def stated_unit(column: Column) -> str:
 
 
 def is_known_unit(unit: str) -> bool:
-    """Whether some conversion starts from the unit."""
-    return unit_key(unit) in map(unit_key, _UNITS)
+    """Whether some conversion starts from the unit. Other spellings do not count: "(min)" may be a minimum."""
+    return name_key(unit) not in _SPELLINGS and unit_key(unit) in map(unit_key, _UNITS)
 
 
 def unit_key(unit: str) -> str:
-    """Normalise a unit for comparison: µmol/L and umol/l are equal."""
-    return name_key(unit).replace("μ", "u")
+    """Normalise a unit for comparison: µmol/L and umol/l are equal, and so are yrs and years."""
+    key = name_key(unit)
+    return _SPELLINGS.get(key, key).replace("μ", "u")

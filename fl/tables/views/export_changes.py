@@ -126,6 +126,9 @@ def export_changes(before: Shard, now: Shard) -> ExportChanges | None:
     old, new = _Export(before), _Export(now)
     names = [name for name in new.levels if name in old.levels and bool(old.levels[name]) == bool(new.levels[name])]
     old_values, new_values = old.values(names, new.levels), new.values(names, new.levels)
+    for place, name in enumerate(names):
+        if old.factor(name) != new.factor(name):
+            old_values[:, place] = _aligned(old_values[:, place], new_values[:, place])
     old_keys, new_keys = (row_keys(_rounded(values)) for values in (old_values, new_values))
     if not now.schema:
         persons = _record_identities(before, now)
@@ -239,6 +242,15 @@ def _record_identities(before: Shard, now: Shard) -> tuple[Keys, Keys] | None:
         return None
     earlier, later = ([input_digests(part.inputs) for part in (one.train, held_out(one))] for one in (before, now))
     return np.concatenate(earlier), np.concatenate(later)
+
+
+def _aligned(earlier: _Values, later: _Values) -> _Values:
+    """Replace each earlier value by the nearest later one within `FACTOR_ROUNDING`, so that equal rows hash alike."""
+    values = np.unique(later[~np.isnan(later)])
+    if not len(values):
+        return earlier
+    nearest = values[np.searchsorted((values[:-1] + values[1:]) / 2, earlier)]
+    return np.where(np.isclose(earlier, nearest, rtol=FACTOR_ROUNDING, atol=0), nearest, earlier)
 
 
 def _rounded(values: _Values) -> _Values:

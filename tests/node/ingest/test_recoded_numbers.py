@@ -10,11 +10,11 @@ from tests.node.ingest.test_replacement import add, found  # noqa: F401
 pytestmark = pytest.mark.slow
 
 
-def imported(name, age_of, mapping):
+def imported(name, age_of, mapping, unit="patient"):
     rows = (f"Q{row},{age_of(row)},{2 if row % 3 else 1},{('no', 'yes')[row % 2]}" for row in range(150))
     Path(f"{name}.csv").write_text("\n".join(("patient,age,smoker,ill", *rows)))
     Path(f"{name}.toml").write_text(mapping)
-    return add(f"{name}.csv", "--schema", "dictionary.toml", "--unit", "patient", name="coded")
+    return add(f"{name}.csv", "--schema", "dictionary.toml", "--unit", unit, name="coded")
 
 
 def years(row):
@@ -36,3 +36,10 @@ def test_a_rounded_conversion_factor_changes_no_known_value(found):  # noqa: F81
     read(*imported("months", lambda row: 12 * years(row), "factor.age = 0.083333"))
     read(*imported("years", years, "factor.age = 1"))
     assert "--confirm values:age" in complaint(run(*imported("scaled", years, "factor.age = 1.01")), 1)
+
+
+def test_a_rounded_conversion_factor_loses_no_record_without_identifiers(found):  # noqa: F811
+    found("")
+    read(*imported("months", lambda row: 12 * years(row), "factor.age = 0.083333", "none"))
+    read(*imported("years", years, "factor.age = 1", "none"))
+    assert "--confirm records" in complaint(run(*imported("scaled", years, "factor.age = 1.01", "none")), 1)

@@ -66,8 +66,35 @@ def test_one_extreme_patient_does_not_refute_a_mapped_conversion(tmp_path: Path)
     assert rows.inputs.item() == pytest.approx((70 * 0.4536 - 80) / 15)
     assert "fits without the unit conversion" in " ".join(rows.remarks)
     for mapping, weights in ((pounds, np.linspace(50, 90, 12)), ("factor.weight = 0.001", [70])):
-        with pytest.raises(MisfitError, match="fits without the unit conversion"):
-            load_rows(csv_of(tmp_path / "a.csv", mapping, weight=weights), schema)
+        with pytest.raises(MisfitError, match=f"Otherwise {mapping} in this table's own mapping confirms"):
+            load_rows(csv_of(tmp_path / "b.csv", weight=weights), schema, mapping.encode())
+        rows = load_rows(csv_of(tmp_path / "c.csv", mapping, weight=weights), schema, mapping.encode())
+        assert rows.columns[0].values == pytest.approx(np.array(weights) * float(mapping.split()[-1]))
+        assert "fits without the unit conversion" in " ".join(rows.remarks)
+        assert len(rows.notes) == (len(weights) if len(weights) > 1 else 0)
+
+
+@pytest.mark.parametrize(
+    ("factor", "income", "transform"), [(1000, 116, ""), (1000, 400, "asinh"), (12, 11000, "asinh")]
+)
+def test_a_high_income_does_not_refute_a_stored_conversion(
+    tmp_path: Path, factor: int, income: int, transform: str
+) -> None:
+    schema = schema_of(income={"unit": "USD", "centre": 20000, "scale": 20000})
+    schema = replace(schema, version=2, columns=(replace(schema.columns[0], transform=transform),))
+    stored = f"factor.income = {factor}".encode()
+    rows = load_rows(csv_of(tmp_path / "a.csv", income=[income]), schema, stored)
+    assert rows.columns[0].values.item() == income * factor
+    for in_dollars in ([25000], np.linspace(2000, 40000, 12)):
+        with pytest.raises(MisfitError, match=r"already in the schema's unit, write factor\.income = 1\."):
+            load_rows(csv_of(tmp_path / "a.csv", income=in_dollars), schema, stored)
+
+
+@pytest.mark.parametrize(("stated", "answers"), [("yrs", []), ("Year", []), ("mo", [("factor.age = 0.0833333",)])])
+def test_a_unit_may_have_another_spelling(tmp_path: Path, stated: str, answers: list) -> None:
+    schema = replace(schema_of(age={"unit": "years", "centre": 60, "scale": 15}), version=2)
+    path = csv_of(tmp_path / "a.csv", f'column.age = "Age ({stated})"', **{f"Age ({stated})": range(40, 80, 2)})
+    assert [one.answers for one in read_site(path, TableOptions(schema=schema)).check(schema).findings] == answers
 
 
 def test_stated_unit_without_a_known_conversion_is_refused(tmp_path: Path) -> None:

@@ -74,6 +74,7 @@ class TableOptions:
         shared_read: may already hold the table.
         accepts_unlisted: given the finding's text, whether the owner counts values that the schema does not list as
             `other`. It comes from commands that have `--accept-unlisted`; None refuses such a table.
+        withdrawn_rows: marks the rows that the caller will leave out, whose unlisted values need no answer.
         _review: asks the owner about a table that would be refused, and returns the options with the answers.
     """
 
@@ -89,6 +90,7 @@ class TableOptions:
     stored: bytes = field(default=b"", kw_only=True, repr=False)
     shared_read: SharedRead | None = field(default=None, compare=False, repr=False)
     accepts_unlisted: Callable[[str], bool] | None = field(default=None, compare=False, repr=False)
+    withdrawn_rows: Callable[[Table], NDArray[np.bool_]] | None = field(default=None, compare=False, repr=False)
     _review: "Callable[[Path, TableOptions], TableOptions] | None" = field(default=None, compare=False, repr=False)
 
 
@@ -377,9 +379,11 @@ def _with_accepted_values(
     site = _select_rows(whole, schema)
     findings = site.check(schema).findings
     serious, accepts = [one for one in findings if one.is_serious], options.accepts_unlisted
-    if accepts is None or not serious or not all(isinstance(one, UnlistedFinding) for one in serious):
+    if not serious or not all(isinstance(one, UnlistedFinding) for one in serious):
         return site, findings
-    if not all(accepts(f"{one.column} {one.text}") for one in serious):
+    if not _fits_without_withdrawn(site, schema, options, {one.column for one in serious}) and not (
+        accepts and all(accepts(f"{one.column} {one.text}") for one in serious)
+    ):
         return site, findings
     lines = [line for one in serious for line in one.answers]
     text = with_lines(whole.answers_text, lines)
@@ -387,6 +391,14 @@ def _with_accepted_values(
     mapping = replace(whole.answers, value=added.after(whole.answers).value)
     site = _select_rows(replace(whole, answers=mapping, answers_text=text), schema)
     return site, site.check(schema).findings
+
+
+def _fits_without_withdrawn(site: SiteTable, schema: Schema, options: TableOptions, columns: Container[str]) -> bool:
+    """Whether only withdrawn people's rows cause findings in these columns. A withdrawal erases their mapped values."""
+    if options.withdrawn_rows is None or not (is_withdrawn := options.withdrawn_rows(site.table)).any():
+        return False
+    rest = replace(site, table=site.table.rows_where(~is_withdrawn))
+    return not is_withdrawn.all() and not any(one.column in columns for one in rest.check(schema).findings)
 
 
 def _refusal(path: Path, options: TableOptions, serious: Sequence[Finding]) -> str:

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +32,7 @@ from bflnode.node.owner.inheritance import RelatedDatasets
 from bflnode.node.privacy.datasets.image_sources import remember_source
 from bflnode.node.privacy.datasets.offered_columns import load_offers, withheld_columns
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.datasets.withdrawal_checks import withdrawn_rows
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import Policy
 from bflnode.storage.durable import is_regular_file
@@ -181,7 +183,8 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
         warnings += unoffered
     task, is_private = task_inputs(home, new.task) if new.task else (None, False)
     folder = None if new.encoder else own_folder(source, [task] if task else [])
-    source = replace(source, table=replace(source.table, shared_read=SharedRead(progress)))
+    table = replace(source.table, shared_read=SharedRead(progress), withdrawn_rows=partial(withdrawn_rows, store))
+    source = replace(source, table=table)
     people = source_people(relatives, name, source)
     source, inherited = with_inherited_unit(relatives, name, source, people)
 

@@ -11,6 +11,9 @@ from itertools import compress
 from pathlib import Path
 from typing import Protocol
 
+import numpy as np
+from numpy.typing import NDArray
+
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.encoders.cache import clear_cache
@@ -105,6 +108,13 @@ def identified_keys(store: Datasets, shard: Shard) -> list[int] | None:
             return None
         keys += (store.person_keys(part.units) if part.person_keys is None else part.person_keys).tolist()
     return keys
+
+
+def withdrawn_rows(store: Datasets, table: Table) -> NDArray[np.bool_]:
+    """Mark the rows of a table whose privacy unit is on the list."""
+    if table.units is None:
+        return np.zeros(table.rows, np.bool_)
+    return np.array(withdrawals(store).contains(store.person_keys(table.units).tolist(), table.unit), np.bool_)
 
 
 def no_identifiers_text(subject: str) -> str:

@@ -215,6 +215,21 @@ def test_a_whole_stored_mapping_of_an_older_release_keeps_its_consent_filter(fou
     assert stored(home) == (108, 72)
 
 
+def test_a_value_that_only_withdrawn_people_have_stops_no_later_export(found):
+    def with_pipes(name, rows, people):
+        write(name, re.sub(rf"(?m)^(P{people},[\d.]+),\d", r"\1,pipe", Path(export(name, rows)).read_text()))
+        return name
+
+    home = found("")
+    write("pipes.toml", 'value.smoker.pipe = "1"')
+    read(*add(with_pipes("pipes.csv", 90, "[1-6]")))
+    read("data", "withdraw", *(f"P{number}" for number in range(1, 7)), "--yes")
+
+    assert "pipe" in complaint(run(*add(with_pipes("july.csv", 120, "[1-7]"))), 1)
+    assert read(*add(with_pipes("july.csv", 120, "[1-6]")))["withdrawn_rows"] == 6
+    assert b"pipe" not in load_shard(home.shard).answers
+
+
 def test_the_mapping_and_a_withdrawal_both_hold_in_a_later_export(found):
     home = found()
     read("data", "withdraw", "P1", "--yes")

@@ -9,13 +9,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
-from bflnode.consensus.chain.terms import Terms, is_compared_by_recipe, is_valued_by_recipe
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.membership.founding.sites import sites_in
 from bflnode.node.support.wait_notices import print_to_stderr
+from bflnode.node.task_profile import task_profile
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.testnets import folder, processes
 from bflnode.node.testnets.consortium import approve_code, approve_task, make_consortium
@@ -113,8 +114,8 @@ class _AllSites(Sites):
 
     def _model_runners(self, task: TaskPublish) -> Sequence[str]:
         """The requester, which exports a task's models, and the validators if they need its code."""
-        rules = task.specification, task.terms
-        needs_validators = is_valued_by_recipe(*rules) or is_compared_by_recipe(*rules)
+        profile = task_profile(task.specification, task.terms)
+        needs_validators = profile.valuation_needs_approval or profile.aggregation_needs_approval
         return self.testnet.nodes[: self.testnet.options.validators if needs_validators else 1]
 
     def approve(self, task: PublishedTask, _code: Path | None = None, /) -> None:

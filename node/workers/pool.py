@@ -166,7 +166,7 @@ class WorkerPool(JobRunner):
 
     def _preferred_member(self, job: Job) -> _Member | None:
         """The worker that needs no new recipe process for a job on the site's data."""
-        if _LANES.get(type(job)) is not Lane.TRAINING or not _has_recipe(job):
+        if _LANES.get(type(job)) is not Lane.TRAINING or not _needs_runner(job):
             return None
         task = _task_of(job)
         trained = (one for one in self._members if (last := one.worker.last_training) and _task_of(last) == task)
@@ -188,7 +188,7 @@ class WorkerPool(JobRunner):
                 holder, wait_s = (weights.holder, RELOAD_S) if weights else (self._preferred_member(job), IMPORT_S)
                 member = await self._idle_holder(holder, wait_s) or await self._idle_member()
                 member.job, member.since_s = job, trio.current_time()
-                if isinstance(job, TrainJob) and not _has_recipe(job):
+                if isinstance(job, TrainJob) and not _needs_runner(job):
                     self.needs_warm_up = False  # it imports torch itself
                 try:
                     if weights is None:
@@ -252,7 +252,8 @@ class WorkerPool(JobRunner):
         return self._members[-1]
 
 
-def _has_recipe(job: Job) -> bool:
+def _needs_runner(job: Job) -> bool:
+    """Whether a job runs in a recipe's process, and not in the worker's own."""
     return getattr(job, "recipe", None) is not None
 
 

@@ -272,10 +272,14 @@ class NativeRecipe:
     def _require_model(self, config: Config) -> None:
         if self._model is None:
             self._build_at_site(config)
-            self._local = LocalTensors(self._model, self._weights(), config.state)
-            if self._is_module:
-                self._built_state = BuiltState(self._model.to(config.device), self._weights().keys())
-            self._local.restore()
+            self._record_state(config)
+
+    def _record_state(self, config: Config) -> None:
+        """Remember the newly built model's state, and give it the site's local tensors."""
+        self._local = LocalTensors(self._model, self._weights(), config.state)
+        if self._is_module:
+            self._built_state = BuiltState(self._model.to(config.device), self._weights().keys())
+        self._local.restore()
 
     def _load(self, tensors: OwnedArrays, config: Config, *, is_training: bool) -> None:
         """Make the model equal to a new one with these tensors and the site's local ones."""

@@ -34,10 +34,16 @@ def copy_model(found: "learning_types.Model", output: Path) -> None:
 
 
 def export_model(
-    home: "Home", found: "learning_types.Model", output: Path, *, includes_code: bool, includes_mapping: bool
+    home: "Home",
+    task: "learning_types.Task",
+    found: "learning_types.Model",
+    output: Path,
+    *,
+    includes_code: bool,
+    includes_mapping: bool,
 ) -> None:
     """Like `copy_model`, with the classes, schema, preprocessing and an own model's code in the file's metadata."""
-    description = file_description(home, found, warn if includes_mapping else ignore)
+    description = file_description(home, found, warn if includes_mapping else ignore, task)
     content = stored_file(found, description if includes_mapping else replace(description, column_mapping=""))
     write_described(home, output, content, includes_code=includes_code, is_private=False)
 
@@ -73,15 +79,20 @@ def write_described(
     return description
 
 
-def file_description(home: "Home", found: "learning_types.Model", notify: "Notify" = ignore) -> "ModelDescription":
-    """The metadata for a shared model's file, including its class names, schema and this site's column mapping."""
+def file_description(
+    home: "Home", found: "learning_types.Model", notify: "Notify" = ignore, task: "learning_types.Task | None" = None
+) -> "ModelDescription":
+    """The metadata for a shared model's file, including its class names, schema and this site's column mapping.
+
+    A caller that has the home's reader open gives the `task`, because a stopped node's files allow only one reader.
+    """
     from bflnode.node.actions.prediction.file_contents import global_description
     from bflnode.node.cli.datasets.data import data_sets
     from bflnode.node.models.class_sources import class_name_files
     from bflnode.node.models.model_files import complete_description
 
     description = complete_description(found, class_name_files(home, data_sets(home), found))
-    return global_description(home, found, description, notify)
+    return global_description(home, found, description, notify, task=task)
 
 
 def stored_file(found: "learning_types.Model", described: "ModelDescription | None") -> bytes:

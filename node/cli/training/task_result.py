@@ -186,11 +186,12 @@ def task_result(
         proven_round = number if number and cluster is None else str(found["round"])
         asked = {"reference": found["id"], "number": proven_round, "task": found["task"]}
         proven = write_proof(reader, proof, kind="result", start=start, **asked)
+        task = reader.task(reference=reference)
         if described is not False:
-            export_model(home, found, target, includes_code=not no_code, includes_mapping=not no_mapping)
+            export_model(home, task, found, target, includes_code=not no_code, includes_mapping=not no_mapping)
         else:
             copy_model(found, target)
-        status = reader.task(reference=reference)["status"]
+        status = task["status"]
     if status not in (*ENDED, "valuing"):
         click.echo("? The task has not finished: --wait waits for its final model.", err=True)
     elif wait:

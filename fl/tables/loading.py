@@ -90,7 +90,7 @@ class TableOptions:
     stored: bytes = field(default=b"", kw_only=True, repr=False)
     shared_read: SharedRead | None = field(default=None, compare=False, repr=False)
     accepts_unlisted: Callable[[str], bool] | None = field(default=None, compare=False, repr=False)
-    withdrawn_rows: Callable[[Table], NDArray[np.bool_]] | None = field(default=None, compare=False, repr=False)
+    withdrawn_rows: Callable[[Table], list[bool]] | None = field(default=None, compare=False, repr=False)
     _review: "Callable[[Path, TableOptions], TableOptions] | None" = field(default=None, compare=False, repr=False)
 
 
@@ -395,7 +395,7 @@ def _with_accepted_values(
 
 def _fits_without_withdrawn(site: SiteTable, schema: Schema, options: TableOptions, columns: Container[str]) -> bool:
     """Whether only withdrawn people's rows cause findings in these columns. A withdrawal erases their mapped values."""
-    if options.withdrawn_rows is None or not (is_withdrawn := options.withdrawn_rows(site.table)).any():
+    if options.withdrawn_rows is None or not (is_withdrawn := np.array(options.withdrawn_rows(site.table))).any():
         return False
     rest = replace(site, table=site.table.rows_where(~is_withdrawn))
     return not is_withdrawn.all() and not any(one.column in columns for one in rest.check(schema).findings)

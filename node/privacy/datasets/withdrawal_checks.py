@@ -11,9 +11,6 @@ from itertools import compress
 from pathlib import Path
 from typing import Protocol
 
-import numpy as np
-from numpy.typing import NDArray
-
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.encoders.cache import clear_cache
@@ -110,11 +107,11 @@ def identified_keys(store: Datasets, shard: Shard) -> list[int] | None:
     return keys
 
 
-def withdrawn_rows(store: Datasets, table: Table) -> NDArray[np.bool_]:
+def withdrawn_rows(store: Datasets, table: Table) -> list[bool]:
     """Mark the rows of a table whose privacy unit is on the list."""
     if table.units is None:
-        return np.zeros(table.rows, np.bool_)
-    return np.array(withdrawals(store).contains(store.person_keys(table.units).tolist(), table.unit), np.bool_)
+        return [False] * table.rows
+    return withdrawals(store).contains(store.person_keys(table.units).tolist(), table.unit)
 
 
 def no_identifiers_text(subject: str) -> str:

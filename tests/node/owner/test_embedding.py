@@ -205,7 +205,9 @@ async def test_a_folder_is_not_used_once_its_dataset_is_gone_or_has_lost_unident
     assert owner.follow(problem, "--labels", "sheet.csv", "--unit", "code")["withdrawn_rows"] == 1
 
     owner.command("data", "remove", "pets")
-    owner.command("data", "add", "plain", "example:digits", "--force")
+    owner.command(
+        "data", "add", "plain", "example:digits", "--force", "--confirm", "class:cat", "--confirm", "class:dog"
+    )
     assert owner.plan() is None
 
 

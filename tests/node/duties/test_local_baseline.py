@@ -101,7 +101,7 @@ async def test_the_export_of_a_federated_model_does_not_wait_for_the_baseline(tm
 @pytest.mark.slow
 @pytest.mark.parametrize("work", ["scoring", "personalisation"])
 async def test_the_global_model_does_not_wait_for_the_sites_own_work(tmp_path, monkeypatch, work):
-    monkeypatch.setattr(task_wait, "GLOBAL_SCORES_WAIT_S", 0.2, raising=False)
+    monkeypatch.setattr(task_wait, "GLOBAL_SCORES_WAIT_S", 0.2)
     execute, started_s = WorkerHandle._execute, []
 
     async def starved(worker, job, on_progress):

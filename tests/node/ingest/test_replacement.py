@@ -531,3 +531,38 @@ def test_equal_rows_of_different_persons_are_no_sign_of_new_identifiers(found):
     )
     read("data", "withdraw", "P1", "--yes")
     assert read(*add(coarse("march.csv", range(8, 400))))["changes"]["gone"] == 7
+
+
+def imported(name, age_of, mapping, unit="patient"):
+    rows = (f"Q{row},{age_of(row)},{2 if row % 3 else 1},{('no', 'yes')[row % 2]}" for row in range(150))
+    Path(f"{name}.csv").write_text("\n".join(("patient,age,smoker,ill", *rows)))
+    Path(f"{name}.toml").write_text(mapping)
+    return add(f"{name}.csv", "--schema", "dictionary.toml", "--unit", unit, name="coded")
+
+
+def years(row):
+    return 3 + row * 7 % 88
+
+
+def test_a_new_missing_value_code_stops_the_import_but_filled_values_do_not(found):
+    found("")
+    read(*imported("first", lambda row: years(row) if row % 10 else -9, "missing.age = [-9]"))
+
+    recoded = run(*imported("second", lambda row: years(row) if row % 10 else 0, "missing.age = [-9]"))
+    assert "would be real values of age in 15 rows" in complaint(recoded, 1)
+    read(*imported("second", lambda row: years(row) if row % 10 else 0, "missing.age = [0]"))
+    read(*imported("filled", years, "missing.age = [0]"))
+
+
+def test_a_rounded_conversion_factor_changes_no_known_value(found):
+    found("")
+    read(*imported("months", lambda row: 12 * years(row), "factor.age = 0.083333"))
+    read(*imported("years", years, "factor.age = 1"))
+    assert "--confirm values:age" in complaint(run(*imported("scaled", years, "factor.age = 1.01")), 1)
+
+
+def test_a_rounded_conversion_factor_loses_no_record_without_identifiers(found):
+    found("")
+    read(*imported("months", lambda row: 12 * years(row), "factor.age = 0.083333", "none"))
+    read(*imported("years", years, "factor.age = 1", "none"))
+    assert "--confirm records" in complaint(run(*imported("scaled", years, "factor.age = 1.01", "none")), 1)
